@@ -127,6 +127,8 @@ pub struct PlannedWatch {
     /// How many of them were left, and since when.
     spreading: Last<(), u64>,
     wishes_committed: Last<(), Revision>,
+    /// The groups that began to move for a wish lately, and when.
+    pub(super) last_wishes: BTreeMap<GroupId, Instant>,
     outsiders: instance_changes::Outsiders,
     pub(super) splitting: Splitting,
 }

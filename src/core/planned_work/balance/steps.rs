@@ -9,12 +9,15 @@ use crate::core::model::{Address, Age, Group, GroupId, PrimaryWish, Times, Times
 use crate::core::planned_work::document::PlannedRow;
 use crate::core::planned_work::placement::Wish;
 use crate::core::planned_work::watch::fleet::{Fleet, begin_move};
-use crate::core::planned_work::watch::{PlannedWatch, moves_by_plan};
+use crate::core::planned_work::watch::{PlannedStep, PlannedWatch, moves_by_plan};
 use crate::core::state::{PlannedWorkChange, Regions, State};
 use crate::core::text::{count, until};
 
 /// Groups that leave their region at the same time.
 const BATCH_MAX: usize = 50;
+/// For so long at most, a step waits for the proxies of the step before. An agent reports when its proxy may restart again: clients of
+/// another pool behind that proxy would wait until then.
+const LAST_STEP_MS: Age = 10_000;
 
 /// Primaries that move to even out the hosts, or to another region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,7 +82,10 @@ impl PlannedWatch {
     /// Adds the next steps; returns the row for people.
     pub(in crate::core::planned_work) fn look_at_wishes(&mut self, fleet: &mut Fleet<'_>) -> Option<BalanceRow> {
         let mut row = balance_row(fleet.state)?;
-        let groups: BTreeSet<GroupId> = fleet.state.wishes().map(|(group, _)| group.id).collect();
+        let now = fleet.now;
+        self.last_wishes.retain(|_, at| now.since(*at) < LAST_STEP_MS);
+        let wishes = fleet.state.wishes().map(|(group, _)| group.id);
+        let groups: BTreeSet<GroupId> = wishes.chain(self.last_wishes.keys().copied()).collect();
         let mut reasons = fleet.proxies_against(&groups);
         let may_move = reasons.is_empty();
         let (mut ended, mut ready) = (BTreeMap::new(), Vec::new());
@@ -104,7 +110,13 @@ impl PlannedWatch {
                 }
             }
         }
+        let known = fleet.steps.len();
         begin_moves(fleet, &ready);
+        for step in &fleet.steps[known..] {
+            if let PlannedStep::Move { group, .. } = step {
+                self.last_wishes.insert(*group, now);
+            }
+        }
         if !ended.is_empty() {
             self.commit_wishes(fleet, PlannedWorkChange::Wish { groups: ended });
         }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::core::model::testing::{facts, member, seen_up};
 use crate::core::model::{
-    Address, Facts, GroupId, GroupName, Instant, Lineage, Member, PlannedWork, ReplicaLine, Role, Sighting, Times,
-    Timestamp, Verdict,
+    Address, Facts, GroupId, GroupName, Instant, Lineage, Member, PlannedWork, PrimaryWish, ReplicaLine, Role,
+    Sighting, Times, Timestamp, Verdict,
 };
-use crate::core::planned_work::Observed;
+use crate::core::planned_work::{Observed, PlannedStep, PlannedWatch};
 use crate::core::state::{AppliedFile, Command, Entry, FleetChange, LEVEL, Outcome, PlannedWorkChange, apply};
 
 const NOW: Instant = Instant(50_000);
@@ -17,11 +17,18 @@ const WALL: Timestamp = Timestamp(50_000);
 struct Fleet {
     state: State,
     seen: BTreeMap<GroupId, BTreeMap<Address, Sighting>>,
+    /// The group whose last move a proxy of both has not followed.
+    unfollowed: Option<GroupId>,
 }
 
 impl Observed for Fleet {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
         self.seen[&group].clone()
+    }
+
+    fn proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, bool> {
+        let follows = self.unfollowed.is_none_or(|group| !groups.contains(&group));
+        BTreeMap::from([("10.1.9.4:22121".to_owned(), follows)])
     }
 }
 
@@ -34,6 +41,7 @@ impl Fleet {
         let mut fleet = Self {
             state: State::default(),
             seen: BTreeMap::new(),
+            unfollowed: None,
         };
         fleet.apply(Command::Raise { level: LEVEL });
         let list = |name: &str, value: &str| (name.to_owned(), vec![value.to_owned()]);
@@ -142,6 +150,37 @@ fn a_switch_names_every_group_that_cannot_move() {
     assert_eq!(plan.summary(), ["all primaries are in bj"]);
     let (plan, _) = fleet.switch("sh", false);
     assert_eq!(plan.refused, ["there is no region sh, but bj, nj"]);
+}
+
+#[test]
+fn the_next_pool_waits_until_the_proxy_has_followed_the_one_before() {
+    let mut fleet = Fleet::new();
+    let wish = |fleet: &mut Fleet, number| {
+        let id = fleet.state.group_at(address(1, number)).unwrap().id;
+        let wish = PrimaryWish {
+            to: address(2, number),
+            until: Timestamp(3_600_000),
+            reason: "rehearsal".into(),
+        };
+        let others = fleet.seen.keys().map(|other| (*other, None));
+        let groups = others.chain([(id, Some(wish))]).collect();
+        fleet.apply(Command::Planned {
+            change: PlannedWorkChange::Wish { groups },
+        });
+        id
+    };
+    let mut watch = PlannedWatch::new(Instant(0));
+    let mut moves = |fleet: &Fleet| {
+        let steps = watch.look(&fleet.state, fleet, &|_| false, Times::both(WALL), NOW);
+        steps.iter().any(|step| matches!(step, PlannedStep::Move { .. }))
+    };
+    let first = wish(&mut fleet, 1);
+    assert!(moves(&fleet));
+    wish(&mut fleet, 2);
+    fleet.unfollowed = Some(first);
+    assert!(!moves(&fleet), "the proxy could not restart again yet");
+    fleet.unfollowed = None;
+    assert!(moves(&fleet));
 }
 
 #[test]
