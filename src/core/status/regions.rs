@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::drains::is_announced;
 use super::findings::finding;
 use super::{Finding, NodeRow, RegionRow, Sources};
+use crate::core::failover_planner::needs_upgrade;
 use crate::core::model::{Address, Age, Facts, Group, GroupName, Role, Sighting, Verdict};
 use crate::core::state::Regions;
 use crate::core::text::{are, count, span};
@@ -18,6 +19,8 @@ pub(super) struct RegionParts<'a> {
     rows: BTreeMap<&'a str, RegionRow>,
     /// The groups that a region could not take over. Those whose instances there stand on drained hosts are left out.
     lacking: BTreeMap<&'a str, Vec<&'a GroupName>>,
+    /// The first replica that is late and cannot catch up by itself, with the reason.
+    too_old: Option<String>,
 }
 
 /// What a replica lacks.
@@ -64,6 +67,9 @@ impl<'a> RegionParts<'a> {
                 row.in_sync += u64::from(is_linked);
                 ready.insert(region);
             }
+            if lag.ms > BEHIND_MS_MAX && self.too_old.is_none() {
+                self.too_old = needs_upgrade(group, seen, *address).map(|why| format!("{address} {why}"));
+            }
             if lag.bytes > row.behind_bytes {
                 (row.behind_bytes, row.behind_ms) = (lag.bytes, lag.ms);
                 row.furthest = group.name.to_string();
@@ -81,6 +87,7 @@ impl<'a> RegionParts<'a> {
 
     /// Adds what was gathered from the groups that follow.
     pub(super) fn append(&mut self, next: Self) {
+        self.too_old = self.too_old.take().or(next.too_old);
         for (region, groups) in next.lacking {
             self.lacking.entry(region).or_default().extend(groups);
         }
@@ -121,13 +128,14 @@ impl<'a> RegionParts<'a> {
         let rows = self.rows.iter();
         let late = rows.filter(|(region, row)| !region.is_empty() && row.behind_ms > BEHIND_MS_MAX);
         let late: Vec<(&&str, &RegionRow)> = late.collect();
+        let advice = self.too_old.as_deref().unwrap_or("cfgserver region");
         let text = match late.as_slice() {
             [(_, row)] => format!(
-                "is behind: its copy of {} lacks the writes of {}: cfgserver region",
+                "is behind: its copy of {} lacks the writes of {}: {advice}",
                 row.furthest,
                 span(row.behind_ms)
             ),
-            _ => "are behind: cfgserver region".to_owned(),
+            _ => format!("are behind: {advice}"),
         };
         let brief = |number| format!("{} behind", are(number, "region"));
         finding(

@@ -161,6 +161,14 @@ impl ConstructedFleet {
         self.state.group_named(name).unwrap().clone()
     }
 
+    /// What the node sees of the primary of a group, or of its replica.
+    pub(super) fn seen(&mut self, name: &str, role: Role) -> &mut Sighting {
+        let group = self.group(name);
+        let is_it = |address: &&Address| (**address == group.primary) == (role == Role::Primary);
+        let address = group.members.keys().find(is_it).unwrap();
+        self.seen.get_mut(&(group.id, *address)).unwrap()
+    }
+
     /// All instances of a group answer and are in sync.
     fn see_group(&mut self, id: GroupId) {
         let group = self.state.group(id).unwrap().clone();
@@ -202,25 +210,19 @@ impl ConstructedFleet {
 
     /// The primary of a group died so many milliseconds ago, and nothing has replaced it.
     pub(super) fn lose_primary(&mut self, name: &str, ago_ms: Age) {
-        let group = self.group(name);
         let since = self.now.minus(ago_ms).plus(DOWN_AFTER_MS);
-        let sighting = self.seen.get_mut(&(group.id, group.primary)).unwrap();
-        sighting.verdict = Verdict::Down { since };
+        self.seen(name, Role::Primary).verdict = Verdict::Down { since };
     }
 
     /// The primary of a group is up and refuses writes.
     pub(super) fn refuse_writes(&mut self, name: &str, refusal: WriteRefusal) {
-        let group = self.group(name);
-        let sighting = self.seen.get_mut(&(group.id, group.primary)).unwrap();
-        sighting.refuses_writes = vec![refusal];
+        self.seen(name, Role::Primary).refuses_writes = vec![refusal];
     }
 
     /// The primary of a group was made a replica of another instance.
     pub(super) fn make_replica(&mut self, name: &str) {
-        let group = self.group(name);
-        let (other, _) = group.replicas().next().unwrap();
-        let sighting = self.seen.get_mut(&(group.id, group.primary)).unwrap();
-        let facts = Arc::make_mut(sighting.facts.as_mut().unwrap());
+        let other = *self.group(name).replicas().next().unwrap().0;
+        let facts = Arc::make_mut(self.seen(name, Role::Primary).facts.as_mut().unwrap());
         (facts.role, facts.primary_host, facts.primary_port) = (Role::Replica, other.ip.to_string(), other.port);
     }
 
@@ -299,9 +301,8 @@ impl ConstructedFleet {
     /// It was found so many milliseconds ago that a former primary had writes alone.
     pub(super) fn lose_writes(&mut self, name: &str, ago_ms: Age) {
         let group = self.group(name);
-        let (instance, _) = group.replicas().next().unwrap();
         let lost = LostWrites {
-            instance: *instance,
+            instance: *group.replicas().next().unwrap().0,
             at: Timestamp(self.wall.0 - ago_ms),
             loss: Loss::Counted(LossCount {
                 writes: 7,
@@ -320,8 +321,7 @@ impl ConstructedFleet {
     /// A failover was given up so many milliseconds ago, because the primary was back.
     pub(super) fn give_up(&mut self, name: &str, ago_ms: Age) {
         let group = self.group(name);
-        let (candidate, _) = group.replicas().next().unwrap();
-        self.open(&group, *candidate, ago_ms);
+        self.open(&group, *group.replicas().next().unwrap().0, ago_ms);
         let Group { version: on, epoch, .. } = *self.group(name);
         self.done_before(
             ago_ms,

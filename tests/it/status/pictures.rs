@@ -1,10 +1,12 @@
 //! Constructed fleets: the tables, the rules, and the time that a large fleet takes.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver::core::api::RaftRole;
-use cfgserver::core::model::{Automatic, Complaints, Mode, Setting, Timestamp, WriteRefusal};
+use cfgserver::core::detection::parse_info;
+use cfgserver::core::model::{Automatic, Complaints, Mode, Role, Setting, Timestamp, WriteRefusal};
 use cfgserver::core::release::Release;
 use cfgserver::core::status::{FleetStatus, GroupHealth, Health};
 use cfgserver::core::view::SwitchCounts;
@@ -316,6 +318,25 @@ fn a_region_that_could_not_take_over_is_a_problem_unless_its_host_is_drained() {
     assert!(fleet.metrics(&mut SwitchCounts::default()).contains(series));
     fleet.drain(host);
     assert_eq!(fleet.status().problems, []);
+}
+
+#[test]
+fn a_region_that_is_behind_names_the_replica_that_needs_an_upgrade() {
+    let mut fleet = fleet();
+    fleet.in_regions();
+    let primary = fleet.seen("orders-server017", Role::Primary);
+    let facts = Arc::make_mut(primary.facts.as_mut().unwrap());
+    facts.release = parse_info(b"redis_version:8.8.0\r\nrun_id:a\r\nrole:master\r\n")
+        .unwrap()
+        .release;
+    (facts.primary_offset, facts.replicas) = (9_000, Vec::new());
+    Arc::make_mut(&mut primary.written).note(facts, primary.facts_at.unwrap().minus(90_000));
+    let replica = fleet.seen("orders-server017", Role::Replica);
+    Arc::make_mut(replica.facts.as_mut().unwrap()).primary_link_up = false;
+    let problems = fleet.status().problems;
+    let behind = problems.iter().find(|problem| problem.kind == "region-behind").unwrap();
+    let cure = "runs Redis 7.0.15, which cannot load the data of 8.8.0: its upgrade cures that";
+    assert!(behind.text.ends_with(cure), "{behind:?}");
 }
 
 #[test]
