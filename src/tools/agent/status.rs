@@ -250,6 +250,14 @@ impl Status {
             let servers = output.named;
             line("names", format!("{servers} servers follow without a restart"));
         }
+        if let [first, more @ ..] = output.other_ports.as_slice() {
+            let more = match more.len() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            let why = "instances have different ports, and a primary with another one restarts the proxy";
+            line("names", format!("{first}{more}: {why}"));
+        }
         if let Some(child) = &output.child {
             let process = match (child.pid, child.started) {
                 (Some(pid), Some(started)) => format!("process {pid}, started {}", ago(started)),

@@ -1,15 +1,19 @@
 //! Debian's nutcracker follows a server by its name: no connection of a client is closed, and no process restarted.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 use std::time::Duration;
 
-use cfgserver::tools::agent::{Config, Outcome, Table};
+use cfgserver::core::model::Address;
+use cfgserver::tools::agent::{Config, Outcome, ProxyOutput, Table};
 
 use super::folder::{AgentFolder, eventually, open, table};
 use crate::world::{Client, Lab, Process, SOON, has_program, wait_until};
 
 const HOSTS: [[u8; 4]; 2] = [[127, 0, 0, 21], [127, 0, 0, 22]];
+/// The section of an agent that finds the proxy running.
+const RESTARTED: &str = "[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nnames = true\nhosts = \"hosts\"\nrestart = [\"./restart\"]\n";
 
 /// A Redis on one of several addresses of this host, which all have the same port.
 struct Instance {
@@ -62,6 +66,11 @@ fn may_mount() -> bool {
         .args(["--mount", "--map-root-user", "true"])
         .output();
     allowed.is_ok_and(|output| output.status.success())
+}
+
+fn members(addresses: &[SocketAddr]) -> BTreeSet<Address> {
+    let address = |at: &SocketAddr| Address::new(at.ip(), at.port()).unwrap();
+    addresses.iter().map(address).collect()
 }
 
 fn one(instance: &Instance, version: u64) -> Table {
@@ -132,10 +141,28 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     output.apply(&one(&first, 5)).await;
     let hosts = folder.read("hosts").replace("127.0.0.21 ", "127.0.0.22 ");
     folder.write("hosts", &hosts);
-    let mut next = open(&folder.config("[proxy]\nkind = \"nutcracker\"\ntemplate = \"proxy.yml\"\nnames = true\nhosts = \"hosts\"\nrestart = [\"./restart\"]\n")).await;
+    let mut next = open(&folder.config(RESTARTED)).await;
     next.start(&one(&second, 6)).await;
     eventually("the next agent closes them", || {
         client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.22"
+    })
+    .await;
+    assert_eq!(folder.count("restarted"), 0);
+    next.stop().await;
+
+    // The same after it has written the proxy's file as well: only the connection shows the former primary.
+    folder.write("hosts", &folder.read("hosts").replace("127.0.0.22 ", "127.0.0.21 "));
+    folder.write(
+        "proxy.yml",
+        &folder.read("proxy.yml").replace("at 127.0.0.22", "at 127.0.0.21"),
+    );
+    let mut next = open(&folder.config(RESTARTED)).await;
+    let mut back = one(&first, 7);
+    back.members
+        .insert("one".to_owned(), members(&[first.address, second.address]));
+    next.start(&back).await;
+    eventually("the next agent finds them", || {
+        client.try_call(&["GET", "who"]).unwrap().text() == "127.0.0.21"
     })
     .await;
     assert_eq!(folder.count("restarted"), 0);
@@ -161,6 +188,73 @@ async fn a_client_keeps_its_connection_when_the_primary_moves() {
     output.stop().await;
 }
 
+/// Starts a proxy whose one server is the first of two instances; returns the port of the proxy as well.
+async fn serving(world: &Lab, folder: &AgentFolder) -> ([Instance; 2], ProxyOutput, u16) {
+    let (backend, port) = (world.port(), world.port());
+    let instances = HOSTS.map(|host| Instance::start(world, host, backend));
+    let server = format!("{}:1 one", instances[0].address);
+    let pool =
+        format!("alpha:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: 400\n  servers:\n   - {server}\n");
+    folder.write("proxy.yml", &pool);
+    let mut output = open(&config(folder, world.port())).await;
+    output.start(&one(&instances[0], 1)).await;
+    eventually("the proxy serves its clients", || who(port) == "127.0.0.21").await;
+    (instances, output, port)
+}
+
+/// The address of the instance that the proxy leads to.
+fn who(port: u16) -> String {
+    let reply = Client::connect(port).and_then(|mut client| client.try_call(&["GET", "who"]));
+    reply.map(|reply| reply.text().to_owned()).unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_primary_that_answers_late_costs_no_restart() {
+    let Some(world) = Lab::open().filter(|_| has_program("nutcracker") && may_mount()) else {
+        return;
+    };
+    let folder = AgentFolder::new();
+    let ([mut first, second], mut output, port) = serving(&world, &folder).await;
+    // No request is sent meanwhile, so the timeout of the pool closes nothing.
+    first.process.freeze();
+    assert!(output.follow_names(&one(&second, 2)));
+    tokio::time::sleep(Duration::from_millis(3_500)).await;
+    first.process.thaw();
+    eventually("the connection is closed", || who(port) == "127.0.0.22").await;
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    output.template_changed().await;
+    assert_eq!(output.apply(&one(&second, 2)).await, Outcome::Unchanged);
+    output.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_that_does_not_see_the_new_address_gets_addresses() {
+    let Some(world) = Lab::open().filter(|_| has_program("nutcracker") && may_mount()) else {
+        return;
+    };
+    let folder = AgentFolder::new();
+    let ([_first, second], mut output, port) = serving(&world, &folder).await;
+    // The mount of the proxy keeps the file that was replaced.
+    folder.write("hosts.new", &folder.read("hosts"));
+    std::fs::rename(folder.path("hosts.new"), folder.path("hosts")).unwrap();
+    assert!(output.follow_names(&one(&second, 2)));
+    let deadline = std::time::Instant::now() + SOON;
+    while output.status().names_fault.is_none() {
+        assert!(std::time::Instant::now() < deadline, "the agent does not notice");
+        who(port);
+        output.template_changed().await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    output.apply(&one(&second, 2)).await;
+    assert!(
+        folder
+            .read("proxy.yml")
+            .contains(&format!("- {}:1 one", second.address))
+    );
+    eventually("the new primary answers", || who(port) == "127.0.0.22").await;
+    output.stop().await;
+}
+
 #[tokio::test]
 async fn a_hosts_file_that_cannot_be_written_leaves_addresses_and_restarts() {
     let folder = AgentFolder::new();
@@ -182,6 +276,26 @@ async fn a_hosts_file_that_cannot_be_written_leaves_addresses_and_restarts() {
     );
     assert_eq!(status.named, 0);
     assert!(!output.follow_names(&address));
+}
+
+#[tokio::test]
+async fn the_status_names_a_server_whose_group_has_two_ports() {
+    let folder = AgentFolder::new();
+    folder.write("hosts", "127.0.0.1 localhost\n");
+    let mut output = open(&folder.restarted("names = true\nhosts = \"hosts\"")).await;
+    assert!(output.needed().members.contains("one"));
+    let mut known = table(&[("one", "10.0.0.7:6379", 1, &[]), ("two", "10.0.0.2:6379", 1, &[])]);
+    for (group, replica) in [("one", "10.0.0.8:6380"), ("two", "10.0.0.3:6379")] {
+        known
+            .members
+            .insert(group.to_owned(), members(&[replica.parse().unwrap()]));
+    }
+    output.start(&known).await;
+    let named = output.status().other_ports;
+    assert!(
+        matches!(named.as_slice(), [server] if server.ends_with("/one")),
+        "{named:?}"
+    );
 }
 
 /// At the new address another group may have an instance with the former port.

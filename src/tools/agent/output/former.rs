@@ -7,7 +7,8 @@
 //! it answers                    CLIENT KILL, with the password that the proxy has
 //! it refuses that               the proxy is restarted, as a last resort
 //! it does not answer            the `timeout` of the pool closes them with their next request; without one the proxy is restarted
-//! they cannot be seen           the proxy is restarted, and follows by restarts from then on
+//! they are opened again         the proxy is restarted, and follows by restarts from then on
+//! they cannot be seen           the same
 //! ```
 //!
 //! Only the connections of the proxy are closed: those of the process that listens for its clients. If this host does not show that, because
@@ -32,6 +33,8 @@ use crate::redis::{Link, LinkError, auth, request};
 
 /// How long connections to a former address are looked for: one may be opened while the name changes.
 const LOOK_FOR_MS: Age = 2_000;
+/// Closing connections does not help if there are still some after so long.
+const FUTILE_MS: Age = 2_000;
 /// The pause between two looks, by the time since the last change: clients wait at first.
 const PAUSES: [(Age, Duration); 4] = [
     (100, Duration::from_millis(10)),
@@ -53,11 +56,16 @@ pub(super) struct Former {
     pub(super) connections: Option<BTreeSet<SocketAddr>>,
 }
 
-/// Why the proxy must be restarted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Former primaries that answer, with the first request to close connections.
+type Answering = BTreeMap<Address, Instant>;
+
+/// Why the proxy must be restarted; the gravest reason is last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stay {
     /// Connections to a former primary stay open.
     Open,
+    /// The proxy opens new ones: it finds the former address under the name, and would after a restart.
+    Reopened,
     /// Nobody is seen to listen where the proxy should: its connections are not seen either.
     Unseen,
 }
@@ -108,6 +116,7 @@ pub(super) fn connections(listen: Option<&str>, to: &BTreeSet<Address>) -> BTree
 impl Shared {
     async fn run(self: Arc<Self>, clock: Clock, changed: Arc<Notify>) {
         let (mut proxy, mut was_seen) = (None, false);
+        let mut answering = Answering::new();
         loop {
             self.has_new.notified().await;
             while let Some(last) = self.last_change() {
@@ -116,7 +125,7 @@ impl Shared {
                 }
                 was_seen |= proxy.is_some();
                 match &proxy {
-                    Some(proxy) => self.look(proxy, clock.now()).await,
+                    Some(proxy) => self.look(proxy, &mut answering, clock.now()).await,
                     None => self.miss(was_seen, clock.now()),
                 }
                 if lock(&self.must_restart).is_some() {
@@ -147,7 +156,7 @@ impl Shared {
     }
 
     /// Closes what is open, and forgets addresses without connections after a while.
-    async fn look(&self, proxy: &Owner, now: Instant) {
+    async fn look(&self, proxy: &Owner, answering: &mut Answering, now: Instant) {
         let formers: Vec<(Former, Instant)> = lock(&self.formers).values().cloned().collect();
         let mut open = proxy.connections(&formers.iter().map(|(former, _)| former.address).collect());
         for (former, _) in &formers {
@@ -162,12 +171,20 @@ impl Shared {
         });
         let killed: BTreeMap<Address, Killed> = join_all(kills).await.into_iter().collect();
         let mut known = lock(&self.formers);
+        answering.retain(|address, first| {
+            let is_same_change = known.get(address).is_some_and(|(_, since)| since <= first);
+            is_same_change && !matches!(killed.get(address), Some(Killed::Silent))
+        });
         for (former, since) in formers {
             let (address, age) = (former.address, now.since(since));
             let late = age >= former.timeout_ms + LOOK_FOR_MS;
             let why = match killed.get(&address) {
                 None => {
-                    if age >= LOOK_FOR_MS {
+                    // The proxy opens a connection only for a request, so that many looks find none.
+                    let may_reopen = answering
+                        .get(&address)
+                        .is_some_and(|first| now.since(*first) < FUTILE_MS + LOOK_FOR_MS);
+                    if age >= LOOK_FOR_MS && !may_reopen {
                         known.remove(&address);
                     }
                     continue;
@@ -176,17 +193,22 @@ impl Shared {
                     if *connections > 0 {
                         info!(target: "cfgserver::agent", %address, connections, "connections to a former primary closed");
                     }
-                    late.then(|| "they are opened again and again".to_owned())
+                    // A primary that hung may answer late, and has closed the connections all the same.
+                    let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
+                    is_futile.then(|| match connections {
+                        0 => (Stay::Open, "it does not know the connections".to_owned()),
+                        _ => (Stay::Reopened, "they are opened again and again".to_owned()),
+                    })
                 }
-                Some(Killed::Refused(why)) => Some(why.clone()),
+                Some(Killed::Refused(why)) => Some((Stay::Open, why.clone())),
                 // Its next request ends an idle connection.
-                Some(Killed::Silent) => {
-                    (late && former.timeout_ms == 0).then(|| "it hangs, and the pool has no timeout".to_owned())
-                }
+                Some(Killed::Silent) => (late && former.timeout_ms == 0)
+                    .then(|| (Stay::Open, "it hangs, and the pool has no timeout".to_owned())),
             };
-            if let Some(why) = why.filter(|_| known.remove(&address).is_some()) {
+            if let Some((stay, why)) = why.filter(|_| known.remove(&address).is_some()) {
                 warn!(target: "cfgserver::agent", %address, why, "the proxy stays connected to a former primary, restarting it");
-                *lock(&self.must_restart) = Some(Stay::Open);
+                let mut must_restart = lock(&self.must_restart);
+                *must_restart = (*must_restart).max(Some(stay));
             }
         }
     }

@@ -11,11 +11,14 @@ use std::io::{self, Read};
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use rustix::fs::{FlockOperation, flock};
 use tracing::{info, warn};
 
-use crate::tools::agent::config::digest;
+use crate::platform::net;
+use crate::tools::agent::config::{HOSTS_FILE, digest};
 use crate::tools::pending_file::{Signature, signature};
 
 /// Larger files are no hosts files.
@@ -24,6 +27,8 @@ const BYTES_MAX: u64 = 8 << 20;
 const TRIES: usize = 3;
 /// Room for an IPv4 address, so that all lines keep their length.
 const ADDRESS_WIDTH: usize = 15;
+/// A lookup that takes longer was not answered by a file or a cache.
+const LOOKUP_LIMIT: Duration = Duration::from_millis(100);
 
 /// A name with its address.
 type Meanings = BTreeMap<String, IpAddr>;
@@ -35,6 +40,8 @@ pub(super) struct HostsBlock {
     pub(super) id: String,
     written: Option<Meanings>,
     signature: Signature,
+    /// Another program had changed the block, so that names may have led to other addresses.
+    pub(super) was_edited: bool,
 }
 
 impl HostsBlock {
@@ -45,12 +52,18 @@ impl HostsBlock {
             id: digest(&proxy_file.to_string_lossy())[..4].to_owned(),
             written: None,
             signature: signature(path),
+            was_edited: false,
         }
     }
 
     /// Whether another program has written the file since. Most write it anew, without the block.
     pub(super) fn has_changed(&self) -> bool {
         self.written.is_some() && signature(&self.path) != self.signature
+    }
+
+    /// Whether the agent's own lookups read this file, as those of the proxy do.
+    pub(super) fn is_of_this_host(&self) -> bool {
+        self.path == Path::new(HOSTS_FILE)
     }
 
     /// Gives names their addresses. An error says what to correct.
@@ -80,7 +93,6 @@ impl HostsBlock {
     }
 
     fn write_once(&mut self, wanted: &Meanings) -> Result<(), String> {
-        let has_changed = self.has_changed();
         let path = self.path.display();
         let failed = |error: io::Error| format!("cannot write {path}: {error}");
         let file = OpenOptions::new()
@@ -101,8 +113,15 @@ impl HostsBlock {
         }
         new.extend(self.block(wanted).into_bytes());
         new.extend(after);
-        if has_changed && new != old {
+        // A change of other lines, such as the block of another agent, concerns no server.
+        let found = &old[before.len()..old.len() - after.len()];
+        if self
+            .written
+            .as_ref()
+            .is_some_and(|written| found != self.block(written).as_bytes())
+        {
             warn!(target: "cfgserver::agent", file = %path, "another program has changed the names of servers: they are put back");
+            self.was_edited |= !found.is_empty();
         }
         replace(&file, &old, &new).map_err(failed)?;
         self.written = Some(wanted.clone());
@@ -223,6 +242,19 @@ pub(super) fn lookup_fault(path: &Path) -> Option<String> {
     (first != "files").then(|| format!("{} has '{first}' before 'files' in its line 'hosts:'", path.display()))
 }
 
+/// Why names do not lead where the hosts file says. A cache that does not watch the file keeps a former address, also for a restarted proxy.
+pub(super) async fn cache_fault(meanings: Meanings) -> Option<String> {
+    let look_up = |(name, ip): (String, IpAddr)| async move {
+        let found = net::resolve(name.clone(), LOOKUP_LIMIT).await.ok()?;
+        let other = found.first().filter(|_| !found.contains(&ip))?;
+        Some(format!(
+            "a cache still has {other} for {name}: for nscd, set 'check-files hosts yes' or 'enable-cache hosts no'"
+        ))
+    };
+    let faults = join_all(meanings.into_iter().map(look_up)).await;
+    faults.into_iter().flatten().next()
+}
+
 /// The host name of a server; `None` if its name or that of its pool has letters that no host name may have. With another port it gets another
 /// name: until the proxy is restarted it connects to the former port, where another group may have an instance.
 pub(super) fn host_name(pool: &str, server: &str, port: u16, id: &str) -> Option<String> {
@@ -310,10 +342,28 @@ mod tests {
             text.starts_with("127.0.0.1 other\n# cfgserver agent 3fa9") && text.contains("s2.sigma"),
             "{text}"
         );
+        fs::write(&path, format!("{text}10.0.0.9 mine\n")).unwrap();
+        hosts.write(&meanings(8)).unwrap();
+        hosts.write(&meanings(7)).unwrap();
+        assert!(!hosts.was_edited, "no name has led elsewhere");
         // A part of it was cut off.
         fs::write(&path, &text[..text.len() - 40]).unwrap();
         hosts.write(&meanings(7)).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap().matches("s2.sigma").count(), 1);
+        assert!(hosts.was_edited);
+    }
+
+    #[tokio::test]
+    async fn a_name_that_leads_to_another_address_is_a_fault() {
+        let fault = |ip: [u8; 4]| cache_fault([("localhost".to_owned(), IpAddr::from(ip))].into());
+        assert_eq!(fault([127, 0, 0, 1]).await, None);
+        // The lookup has a short limit, and the machine may be busy.
+        for _ in 0..50 {
+            if let Some(fault) = fault([10, 1, 0, 7]).await {
+                return assert!(fault.contains(" for localhost: for nscd"), "{fault}");
+            }
+        }
+        panic!("the address is not compared");
     }
 
     #[test]

@@ -186,9 +186,11 @@ impl ProxyFile {
 
     pub(super) fn needed(&self) -> NeededGroups {
         let groups = &self.by_name.groups;
+        let needs_members = |index: &&usize| self.named.is_some() || self.by_name.shared.contains(index);
+        let members = groups.keys().filter(needs_members);
         let mut needed = NeededGroups {
             groups: groups.values().cloned().collect(),
-            members: self.by_name.shared.iter().map(|index| groups[index].clone()).collect(),
+            members: members.map(|index| groups[index].clone()).collect(),
             pools: BTreeSet::new(),
             servers: to_find(&self.template, &self.without_found(), &self.members.hosts),
         };
@@ -248,7 +250,7 @@ impl ProxyFile {
         let mut status = self.status.clone();
         status.child = self.supervisor.as_ref().map(Supervisor::status);
         status.pools = self.pools.status();
-        (status.named, status.names_fault) = self.names_status();
+        self.add_names_status(&mut status);
         status.service_fault = self.service.fault.clone().or_else(|| self.liveness.fault());
         let child_fault = status.child.as_ref().filter(|child| child.pid.is_none());
         let child_fault = child_fault.and_then(|child| child.last_exit.clone());
@@ -341,7 +343,7 @@ impl ProxyFile {
         let present = self.present()?;
         let plan = self.plan(present.as_ref(), table)?;
         template::update(&mut self.status.stuck, &plan.stuck, "server keeps its address");
-        self.give_names(&plan);
+        self.give_names(&plan, table);
         let digest = self.digest(&plan.text);
         if self.changes_no_more_than_comments(&digest) {
             // It has followed, whether the comments can be written or not.
@@ -489,10 +491,5 @@ impl ProxyFile {
             self.running_file.save(&running);
             self.running = Some(running);
         }
-    }
-
-    /// Whether the template is the proxy's own file.
-    fn is_in_place(&self) -> bool {
-        self.proxy.output == self.proxy.template
     }
 }

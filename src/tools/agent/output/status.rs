@@ -70,6 +70,9 @@ pub struct OutputStatus {
     /// How many servers follow by their names, without a restart.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub named: usize,
+    /// Those of them whose groups have several ports: a primary with another port restarts the proxy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_ports: Vec<String>,
     /// Why servers have addresses in place of names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub names_fault: Option<String>,

@@ -17,13 +17,14 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::ProxyFile;
-use crate::core::model::Address;
+use crate::core::model::{Address, Age, Instant};
 use crate::platform::clock::Clock;
 use crate::tools::agent::config::{HOSTS_FILE, Names, Process, Proxy, digest};
 use crate::tools::agent::output::command::{Commands, Job};
 use crate::tools::agent::output::former::{Former, FormerConnections, Stay, connections};
-use crate::tools::agent::output::names::{HostsBlock, host_name, lookup_fault};
-use crate::tools::agent::output::plan::{OutputPlan, ServerGroups};
+use crate::tools::agent::output::names::{HostsBlock, cache_fault, host_name, lookup_fault};
+use crate::tools::agent::output::plan::{OutputPlan, ServerGroups, full_name};
+use crate::tools::agent::output::status::OutputStatus;
 use crate::tools::agent::{ProxyKind, Table};
 use crate::tools::proxy_file::{Server, ServerNames, Template, seen_by_proxy};
 
@@ -31,11 +32,18 @@ const LOOKUP_ORDER: &str = "/etc/nsswitch.conf";
 const VERSION_LIMIT: Duration = Duration::from_secs(2);
 /// The first release of twemproxy that looks a name up for each connection.
 const SINCE: [u64; 3] = [0, 4, 1];
+/// How long a cache of host names may need to notice a change of the hosts file.
+const CACHED_MS: Age = 300;
 
 type Places = BTreeMap<String, Address>;
+/// Instances that servers do not lead to, each with the pool of its server.
+type Others = BTreeSet<(String, Address)>;
 
 const UNSEEN: &str =
     "the connections of the proxy cannot be seen: the agent must run as its user or as root, on its host";
+
+const REOPENED: &str =
+    "the proxy goes on connecting to a former primary: it has another hosts file, or a cache keeps the address";
 
 /// The names of the proxy's servers.
 pub(super) struct NamedServers {
@@ -48,6 +56,13 @@ pub(super) struct NamedServers {
     former_places: Places,
     /// The names that stand in the proxy's file.
     servers: ServerNames,
+    /// Names with a new address that were not looked up yet, and when they got it.
+    unverified: BTreeMap<String, Instant>,
+    /// The proxy may be connected to any instance of its groups: an earlier agent was killed before it had closed the connections, or
+    /// another program has put former addresses into the hosts file.
+    may_have_strays: bool,
+    /// Servers with a name whose groups have several ports.
+    other_ports: Vec<String>,
     /// Why servers have addresses.
     fault: Option<String>,
 }
@@ -61,24 +76,38 @@ impl NamedServers {
             places: Places::new(),
             former_places: Places::new(),
             servers: ServerNames::new(),
+            unverified: BTreeMap::new(),
+            may_have_strays: true,
+            other_ports: Vec::new(),
             fault: None,
         }
     }
 
     /// Gives each server that follows a group a name with its address.
-    fn give(&mut self, groups: &ServerGroups, planned: &Template) {
-        let (mut places, mut servers) = (Places::new(), ServerNames::new());
-        for index in groups.groups.keys().filter(|index| !groups.undecided.contains(index)) {
+    fn give(&mut self, groups: &ServerGroups, planned: &Template, table: &Table) {
+        let (mut places, mut servers, mut others) = (Places::new(), ServerNames::new(), Others::new());
+        self.other_ports.clear();
+        let decided = groups
+            .groups
+            .iter()
+            .filter(|(index, _)| !groups.undecided.contains(index));
+        for (index, group) in decided {
             let server = planned.servers().get(*index);
             let Some(server) = server.filter(|server| planned.takes_names(&server.pool)) else {
                 continue;
             };
-            if let Some((name, address)) = self.name_of(server) {
-                places.insert(name.clone(), address);
-                servers.insert((server.pool.clone(), server.ring_name()), name);
+            let Some((name, address)) = self.name_of(server) else {
+                continue;
+            };
+            places.insert(name.clone(), address);
+            servers.insert((server.pool.clone(), server.ring_name()), name);
+            let members = table.members.get(group).into_iter().flatten();
+            if members.clone().any(|member| member.port != address.port) {
+                self.other_ports.push(full_name(server));
             }
+            let members = members.filter(|member| **member != address);
+            others.extend(members.map(|member| (server.pool.clone(), *member)));
         }
-        let formers = self.formers(&places, &servers, planned);
         let gone = self.places.iter().filter(|(name, _)| !places.contains_key(*name));
         self.former_places
             .extend(gone.map(|(name, address)| (name.clone(), *address)));
@@ -89,15 +118,55 @@ impl NamedServers {
             warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
             self.fault = Some(fault);
         }
+        let present = planned.servers().iter().filter_map(Server::primary).collect();
         if self.fault.is_some() {
+            self.former
+                .close(Vec::new(), &present, planned.listen(), self.clock.now());
             self.servers.clear();
+            self.other_ports.clear();
             return;
         }
-        if !formers.is_empty() {
-            let present = places.values().copied().collect();
-            self.former.close(formers, &present, planned.listen(), self.clock.now());
+        let mut left = self.strays(others, planned);
+        for ((pool, _), name) in &servers {
+            if let Some(before) = self.places.get(name).filter(|before| places.get(name) != Some(before)) {
+                left.insert((pool.clone(), *before));
+                self.unverified.insert(name.clone(), self.clock.now());
+            }
         }
+        let formers = formers(left, &present, planned);
+        // Also without any: a new server may be at a former address.
+        self.former.close(formers, &present, planned.listen(), self.clock.now());
         (self.places, self.servers) = (places, servers);
+    }
+
+    /// The other instances that the proxy is connected to, if that is in doubt.
+    fn strays(&mut self, mut others: Others, planned: &Template) -> Others {
+        self.may_have_strays |= std::mem::take(&mut self.hosts.was_edited);
+        // Without a node, no instances are known yet.
+        if others.is_empty() || !std::mem::take(&mut self.may_have_strays) {
+            return Others::new();
+        }
+        let open = connections(planned.listen(), &others.iter().map(|(_, address)| *address).collect());
+        others.retain(|(_, address)| open.contains_key(address));
+        others
+    }
+
+    /// Looks up the names that got a new address a moment ago. Returns why the proxy does not find that address.
+    async fn verify(&mut self) -> Option<String> {
+        if !self.hosts.is_of_this_host() || self.fault.is_some() {
+            self.unverified.clear();
+        }
+        let now = self.clock.now();
+        let is_due = |at: &Instant| now.since(*at) >= CACHED_MS;
+        let due = self.unverified.iter().filter(|(_, at)| is_due(at));
+        let due = meanings(due.filter_map(|(name, _)| self.places.get_key_value(name)));
+        let fault = cache_fault(due).await;
+        if self.hosts.has_changed() {
+            // The file itself may have another address.
+            return None;
+        }
+        self.unverified.retain(|_, at| !is_due(at));
+        fault
     }
 
     /// The name of a server, and where it is.
@@ -107,34 +176,6 @@ impl NamedServers {
         Some((name, address))
     }
 
-    /// The primaries that names leave. Where another name leads to one of them, only the connections that there are by now are closed: a pool
-    /// for reads must not stay connected to a replica that was promoted.
-    fn formers(&self, places: &Places, servers: &ServerNames, planned: &Template) -> Vec<Former> {
-        let left = servers.iter().filter_map(|((pool, _), name)| {
-            let (before, now) = (self.places.get(name)?, places.get(name)?);
-            (before != now).then_some((pool, *before))
-        });
-        let left: Vec<(&String, Address)> = left.collect();
-        let is_used = |address: &Address| places.values().any(|used| used == address);
-        let shared: BTreeSet<Address> = left.iter().map(|(_, address)| *address).filter(is_used).collect();
-        let mut open = match shared.is_empty() {
-            true => BTreeMap::new(),
-            false => connections(planned.listen(), &shared),
-        };
-        let former = |(pool, address): (&String, Address)| {
-            let setting = |name| planned.setting(pool, name).unwrap_or_default();
-            Former {
-                address,
-                password: setting("redis_auth").to_owned(),
-                timeout_ms: setting("timeout").parse().unwrap_or(0),
-                connections: shared
-                    .contains(&address)
-                    .then(|| open.remove(&address).unwrap_or_default()),
-            }
-        };
-        left.into_iter().map(former).collect()
-    }
-
     /// The proxy runs with the present file.
     fn restarted(&mut self) {
         if !std::mem::take(&mut self.former_places).is_empty() && self.fault.is_none() {
@@ -142,6 +183,29 @@ impl NamedServers {
             _ = self.hosts.write(&meanings(self.places.iter()));
         }
     }
+}
+
+/// The instances that names have left. Where another server is at one of them, only the connections that there are by now are closed: a pool
+/// for reads must not stay connected to a replica that was promoted.
+fn formers(left: Others, present: &BTreeSet<Address>, planned: &Template) -> Vec<Former> {
+    let shared = left.iter().map(|(_, address)| *address);
+    let shared: BTreeSet<Address> = shared.filter(|address| present.contains(address)).collect();
+    let open = match shared.is_empty() {
+        true => BTreeMap::new(),
+        false => connections(planned.listen(), &shared),
+    };
+    let former = |(pool, address): (String, Address)| {
+        let setting = |name| planned.setting(&pool, name).unwrap_or_default();
+        Former {
+            address,
+            password: setting("redis_auth").to_owned(),
+            timeout_ms: setting("timeout").parse().unwrap_or(0),
+            connections: shared
+                .contains(&address)
+                .then(|| open.get(&address).cloned().unwrap_or_default()),
+        }
+    };
+    left.into_iter().map(former).collect()
 }
 
 fn meanings<'a>(places: impl Iterator<Item = (&'a String, &'a Address)>) -> BTreeMap<String, IpAddr> {
@@ -216,14 +280,14 @@ impl ProxyFile {
     /// An edit of the file cannot be used. The proxy follows by the names of the last one all the same.
     pub(super) fn give_last_names(&mut self, table: &Table) {
         if let Ok(plan) = self.plan(None, table) {
-            self.give_names(&plan);
+            self.give_names(&plan, table);
         }
     }
 
-    pub(super) fn give_names(&mut self, plan: &OutputPlan) {
+    pub(super) fn give_names(&mut self, plan: &OutputPlan, table: &Table) {
         let Some(named) = &mut self.named else { return };
         if let Ok(planned) = Template::parse(&plan.text, ProxyKind::Nutcracker) {
-            named.give(&self.groups, &planned);
+            named.give(&self.groups, &planned, table);
         }
     }
 
@@ -234,7 +298,7 @@ impl ProxyFile {
         }
         let planned = self.present().and_then(|present| self.plan(present.as_ref(), table));
         let Ok(plan) = planned else { return false };
-        self.give_names(&plan);
+        self.give_names(&plan, table);
         self.changes_no_more_than_comments(&self.digest(&plan.text))
     }
 
@@ -270,12 +334,23 @@ impl ProxyFile {
         wanted.is_ok_and(|wanted| wanted.names() != present.names())
     }
 
-    /// Whether others have changed the hosts file, or connections to a former primary stay open. Then only a restart helps.
-    pub(super) fn look_at_names(&mut self) -> bool {
+    /// Whether others have changed the hosts file, or only a restart helps: names or connections stay at a former primary.
+    pub(super) async fn look_at_names(&mut self) -> bool {
         let Some(named) = &mut self.named else { return false };
-        let why = named.former.take_must_restart();
-        if why == Some(Stay::Unseen) {
-            named.fault = Some(UNSEEN.to_owned());
+        if let Some(fault) = named.verify().await {
+            warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
+            named.fault = Some(fault);
+            return true;
+        }
+        let mut why = named.former.take_must_restart();
+        if why == Some(Stay::Reopened) && named.hosts.has_changed() {
+            // The hosts file itself may have the former address: it is put right first.
+            (why, named.may_have_strays) = (None, true);
+        }
+        match why {
+            Some(Stay::Unseen) => named.fault = Some(UNSEEN.to_owned()),
+            Some(Stay::Reopened) => named.fault = Some(REOPENED.to_owned()),
+            Some(Stay::Open) | None => {}
         }
         let has_changed = named.fault.is_none() && named.hosts.has_changed();
         if why.is_some() {
@@ -290,10 +365,12 @@ impl ProxyFile {
         named > 0 && named == self.groups.groups.len()
     }
 
-    /// How many servers follow by their names, and why the others do not.
-    pub(super) fn names_status(&self) -> (usize, Option<String>) {
-        let named = self.named.as_ref();
-        named.map_or((0, None), |named| (named.servers.len(), named.fault.clone()))
+    /// Adds how many servers follow by their names, and why the others do not.
+    pub(super) fn add_names_status(&self, status: &mut OutputStatus) {
+        let Some(named) = &self.named else { return };
+        status.named = named.servers.len();
+        status.other_ports.clone_from(&named.other_ports);
+        status.names_fault.clone_from(&named.fault);
     }
 }
 

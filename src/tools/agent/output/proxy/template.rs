@@ -67,8 +67,13 @@ impl ProxyFile {
     pub(in crate::tools::agent::output) async fn template_changed(&mut self) -> bool {
         let found_before = std::mem::take(&mut self.unreported_edit);
         let must_restart = self.look_at_service().await;
-        let must_apply = self.look_at_names() || must_restart;
+        let must_apply = self.look_at_names().await || must_restart;
         self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
+    }
+
+    /// Whether the template is the proxy's own file.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.proxy.output == self.proxy.template
     }
 
     /// Reads the template again if its file has changed; returns whether that made a difference.
