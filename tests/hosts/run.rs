@@ -159,6 +159,10 @@ pub(crate) fn keep_logs(folder: &Path) {
         let name = entry.file_name().to_string_lossy().into_owned();
         // The secret is no folder.
         let _ = fs::copy(entry.path().join("log"), folder.join(format!("{name}.log")));
+        let _ = fs::copy(
+            entry.path().join("starts.log"),
+            folder.join(format!("{name}-starts.log")),
+        );
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 use super::clients::{Clients, look};
 use super::fleet::{Fleet, Group, published_by};
 use super::operator;
+use super::proxies::Proxy;
 use super::server::Server;
 
 /// What is not well; `None` if all is.
@@ -44,12 +45,13 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
     if let Some(text) = split_complaint(fleet) {
         return Some(text);
     }
-    fleet.nodes.iter().find_map(|node| {
+    let of_status = fleet.nodes.iter().find_map(|node| {
         let Some(glance) = look(node.address()) else {
             return Some(format!("node {} shows no status", node.id));
         };
         (!glance.is_ok()).then(|| format!("node {} says {}", node.id, glance.problems()))
-    })
+    });
+    of_status.or_else(|| fleet.proxies.iter().find_map(Proxy::read_complaint))
 }
 
 /// A split that has not ended, and what it waits for.

@@ -15,6 +15,7 @@ mod losses;
 mod operator;
 mod options;
 mod proxies;
+mod proxy_starts;
 mod releases;
 mod run;
 mod server;
@@ -106,6 +107,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         clients,
         mut tally,
         story,
+        fleet,
         ..
     } = run;
     clients.end();
@@ -113,6 +115,14 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         // Nobody could keep a deadline.
         for text in lost.drain(..) {
             println!("doubtful, because the runner itself woke {late_ms} ms late: {text}");
+        }
+    }
+    // Judged at the end: a restart puts no data at risk, so the run goes on.
+    for proxy in &fleet.proxies {
+        let (name, restarts) = (&proxy.host.name, proxy.restarts());
+        println!("{name}: {} restarts for a new ring or port", restarts.for_rings);
+        if restarts.needless > 0 {
+            lost.push(format!("{name}: {} restarts with the same ring", restarts.needless));
         }
     }
     let kinds: Vec<&str> = steps::ALL.iter().map(|step| step.name).collect();

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::fleet::Fleet;
+use super::proxy_starts::{self, Restarts};
 use super::writer::Book;
 use crate::client::{Client, Value};
 use crate::crew::Stop;
@@ -23,6 +24,11 @@ const FIRST_PORT: u16 = 22_121;
 const PACE_MS: u64 = 50;
 const ROWS: u32 = 16;
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The pool whose replicas serve a pool for reads, and the port of that one.
+const READ_POOL: &str = "orders";
+const READ_PORT: u16 = 22_120;
+/// Enough keys to reach each server of a pool.
+const READ_KEYS: u32 = 24;
 
 /// The address of proxy number `number`.
 pub(crate) fn ip(number: u8) -> Ipv4Addr {
@@ -63,12 +69,12 @@ impl Proxy {
             .iter()
             .map(|node| format!("\"{}\"", node.address()))
             .collect();
-        let folder = proxy.folder.display();
         let agent = format!(
-            "nodes = [{}]\nstate-dir = \"{folder}/agent\"\n[proxy]\nkind = \"nutcracker\"\nnames = true\n\
-             template = \"{folder}/nutcracker.yml\"\nrun = [\"nutcracker\", \"-c\", \"{{file}}\", \"-s\", \"22222\", \"-o\", \
-             \"{folder}/nutcracker.log\"]\n",
-            nodes.join(", ")
+            "nodes = [{}]\nstate-dir = \"{}/agent\"\n[proxy]\nkind = \"nutcracker\"\nnames = true\ntemplate = \"nutcracker.yml\"\n\
+             run = {:?}\n[pools]\n{READ_POOL}-read = {{ pool = \"{READ_POOL}\", reads = true }}\n",
+            nodes.join(", "),
+            proxy.folder.display(),
+            proxy_starts::COMMAND,
         );
         fs::write(proxy.folder.join("agent.toml"), agent).unwrap();
         proxy.start_agent();
@@ -95,7 +101,29 @@ impl Proxy {
                 _ = writeln!(text, "    - {address}:1 {server}");
             }
         }
+        _ = write!(
+            text,
+            "{READ_POOL}-read:\n  listen: {}:{READ_PORT}\n  redis: true\n  timeout: 1000\n  auto_eject_hosts: false\n",
+            self.host.ip
+        );
         text
+    }
+
+    /// What is wrong with the pool for reads: a replica must reply for each key, and refuse to write it.
+    pub(crate) fn read_complaint(&self) -> Option<String> {
+        let name = format!("{} for reads of {READ_POOL}", self.host.name);
+        let Ok(mut client) = Client::reach((self.host.ip, READ_PORT).into(), PATIENCE) else {
+            return Some(format!("{name} cannot be reached"));
+        };
+        (0..READ_KEYS).find_map(|number| {
+            let reply = client.try_call(&["DEL", &format!("{}-never-written", number * 7_919)]);
+            let is_refused = reply.as_ref().is_ok_and(|reply| reply.text().starts_with("READONLY"));
+            (!is_refused).then(|| format!("{name} replies {reply:?} to a write"))
+        })
+    }
+
+    pub(crate) fn restarts(&self) -> Restarts {
+        Restarts::read(&self.folder)
     }
 
     pub(crate) fn start_agent(&mut self) {

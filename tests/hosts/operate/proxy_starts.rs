@@ -1,0 +1,44 @@
+//! The starts of a proxy, each with its file. A proxy that follows names is restarted only when its ring or a port changes.
+
+use std::fs;
+use std::path::Path;
+
+/// The `run` of the agent: appends the agent's process id and the proxy's file to `starts.log`, then becomes the proxy.
+pub(crate) const COMMAND: [&str; 4] = [
+    "sh",
+    "-c",
+    "{ echo start by $PPID; cat $0; } >>starts.log; exec nutcracker -c $0 -s 22222 -o nutcracker.log",
+    "{file}",
+];
+
+/// How often a running agent has restarted its proxy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Restarts {
+    pub(crate) for_rings: usize,
+    /// With the same servers, ports and weights as before.
+    pub(crate) needless: usize,
+}
+
+impl Restarts {
+    pub(crate) fn read(folder: &Path) -> Self {
+        let log = fs::read_to_string(folder.join("starts.log")).unwrap();
+        let starts: Vec<(&str, Vec<&str>)> = log
+            .split("start by ")
+            .filter_map(|start| start.split_once('\n'))
+            .map(|(agent, file)| (agent, ring(file)))
+            .collect();
+        let restarts = starts.windows(2).filter(|pair| pair[0].0 == pair[1].0);
+        let (needless, for_rings): (Vec<_>, Vec<_>) = restarts.partition(|pair| pair[0].1 == pair[1].1);
+        Self {
+            for_rings: for_rings.len(),
+            needless: needless.len(),
+        }
+    }
+}
+
+/// `PORT:WEIGHT NAME` of each server in a file.
+fn ring(file: &str) -> Vec<&str> {
+    let servers = file.lines().filter_map(|line| line.trim_start().strip_prefix("- "));
+    let servers = servers.filter_map(|server| server.split('#').next()?.split_once(':'));
+    servers.map(|(_, rest)| rest.trim()).collect()
+}
