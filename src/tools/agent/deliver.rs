@@ -193,13 +193,12 @@ impl Delivery {
     }
 
     fn publish(&mut self, output: &ProxyOutput) {
-        let report = output.report().filter(|_| self.status.started);
-        let rests = self.pacer.reports_at(self.clock.now()).is_some();
-        let state = |report: &Option<ProxyReport>| report.as_ref().map(|report| report.state);
-        let is_other_state = state(&self.board.report.borrow()) != state(&report);
-        if !rests || report.is_none() || is_other_state {
-            publish(&self.board.report, &report);
+        let mut report = output.report().filter(|_| self.status.started);
+        if self.pacer.reports_at(self.clock.now()).is_some() {
+            let last = self.board.report.borrow().clone();
+            report = report.map(|report| while_resting(report, last));
         }
+        publish(&self.board.report, &report);
         if self.pacer.is_pending() || self.settling.is_holding() {
             self.status.pending_since.get_or_insert(self.clock.wall());
         } else {
@@ -207,5 +206,17 @@ impl Delivery {
         }
         self.status.output = output.status();
         publish(&self.board.delivering, &self.status);
+    }
+}
+
+/// The report while the proxy may not restart again: only its state is new. With the new versions, the cluster would take the next step of
+/// planned work, and clients would wait for the end of the pause.
+fn while_resting(report: ProxyReport, last: Option<ProxyReport>) -> ProxyReport {
+    match last {
+        Some(last) => ProxyReport {
+            state: report.state,
+            ..last
+        },
+        None => report,
     }
 }
