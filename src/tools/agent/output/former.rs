@@ -96,6 +96,12 @@ impl FormerConnections {
         lock(&self.0.must_restart).take()
     }
 
+    /// The proxy was restarted: it has no earlier connection, and that it did not listen meanwhile means nothing.
+    pub(super) fn forget(&self) {
+        lock(&self.0.formers).clear();
+        lock(&self.0.must_restart).take_if(|stay| *stay != Stay::Reopened);
+    }
+
     /// Closes connections of the proxy that listens at `listen`. Those to addresses where names lead now stay: a primary may be back where
     /// it was a moment ago.
     pub(super) fn close(&self, new: Vec<Former>, present: &BTreeSet<Address>, listen: Option<&str>, now: Instant) {

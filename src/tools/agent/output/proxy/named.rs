@@ -178,6 +178,7 @@ impl NamedServers {
 
     /// The proxy runs with the present file.
     fn restarted(&mut self) {
+        self.former.forget();
         if !std::mem::take(&mut self.former_places).is_empty() && self.fault.is_none() {
             // What cannot be removed harms nobody.
             _ = self.hosts.write(&meanings(self.places.iter()));
