@@ -129,7 +129,7 @@ impl<'a> GroupView<'a> {
     pub(super) fn left_behind(self, address: Address) -> Option<String> {
         let (other, _) = left_behind(self.group, self.seen, address, |other| !self.state.is_drained(other.ip))?;
         Some(format!(
-            "{other} runs an older release than {address}, and could not follow it: upgrade it first"
+            "{other} runs an older release than {address}, and could not follow it: upgrade {other} first"
         ))
     }
 
