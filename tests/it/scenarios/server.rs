@@ -168,6 +168,8 @@ impl Server {
         (self.offset, self.keys) = (offset.unwrap_or_default(), keys);
         self.has_backlog = false;
         self.shows_loaded();
+        // A snapshot has only the newer replication id.
+        self.lineage.replid2 = None;
         if self.follows.is_none() {
             let before = self.lineage.replid.clone();
             self.fresh_lineage();

@@ -440,10 +440,10 @@ pub(in crate::core::failover_planner) fn still_has_data(
     facts: &Facts,
 ) -> bool {
     let its = facts.lineage.as_ref();
-    // After a start with an append-only file it has an id of its own, and no place in the stream.
-    let is_on_record = offset(facts) <= OFFSET_WITHOUT_DATA && same_replid(its, member.lineage.as_ref());
-    let is_from_log = is_on_record || restarted_with_its_data(builder, member, facts);
-    let is_kept = related(its, group_lineage(builder.group)) || is_from_log;
+    // Its id may be its own: after a start with an append-only file, or with a snapshot that it saved while it was promoted by hand. Only
+    // the record shows then that its data is the group's.
+    let is_own = same_replid(its, member.lineage.as_ref()) || restarted_with_its_data(builder, member, facts);
+    let is_kept = related(its, group_lineage(builder.group)) || is_own;
     member.synced && is_kept && facts.keys > 0
 }
 
