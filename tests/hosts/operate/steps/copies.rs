@@ -75,8 +75,8 @@ pub(super) fn too_small(run: &mut Run) {
         run.todo.set(replica, name, value);
     }
     run.todo.set_back(&mut run.fleet);
-    if has_evicted(run, replica) {
-        // The primary was back without its data: what fits into the last copy is left.
+    if has_evicted(run, replica) || run.fleet.groups[group].members.len() == 2 {
+        // No instance could keep all: the primary's snapshot is left, or what fits into the last copy, whichever has more keys.
         run.books.forgiven.insert(group, 0);
     }
 }
@@ -109,14 +109,18 @@ pub(super) fn second_primary(run: &mut Run) {
     server.call(&["REPLICAOF", "NO", "ONE"]);
     let written = (0..writes).filter(|_| matches!(server.call(&["RPUSH", "by-hand", "1"]), Some(Value::Integer(_))));
     let written = written.count();
+    let process = server.fact("server", "run_id");
     run.say(format!("it took {written} writes"));
     run.meanwhile();
     let is_replica = within(REPAIRED, || {
         let server = run.fleet.server(replica)?;
-        (server.fact("replication", "role")? == "slave").then_some(())
+        (server.fact("replication", "role")? == "slave").then(|| server.fact("server", "run_id"))?
     });
     if is_replica.is_some() {
-        *run.books.by_hand.entry(group).or_default() += written;
+        // One that was restarted meanwhile is a replica by its own file: no node could count before.
+        if is_replica == process {
+            *run.books.by_hand.entry(group).or_default() += written;
+        }
     } else if run.fleet.published(&run.fleet.groups[group].name) == Some(published) {
         let glance = run.fleet.nodes.iter().find_map(|node| look(node.address()));
         if !glance.is_some_and(|glance| glance.problems().contains(&replica.to_string())) {
