@@ -7,6 +7,7 @@
 //! it answers                    CLIENT KILL, with the password that the proxy has
 //! it refuses that               the proxy is restarted, as a last resort
 //! it does not answer            the `timeout` of the pool closes them with their next request; without one the proxy is restarted
+//! it has ended them already     the next request closes them: the end was lost while a link was cut
 //! they are opened again         the proxy is restarted, and follows by restarts from then on
 //! they cannot be seen           the same
 //! ```
@@ -179,7 +180,7 @@ impl Shared {
         let mut known = lock(&self.formers);
         answering.retain(|address, first| {
             let is_same_change = known.get(address).is_some_and(|(_, since)| since <= first);
-            is_same_change && !matches!(killed.get(address), Some(Killed::Silent))
+            is_same_change && !matches!(killed.get(address), Some(Killed::Silent | Killed::Ended))
         });
         for (former, since) in formers {
             let (address, age) = (former.address, now.since(since));
@@ -207,6 +208,7 @@ impl Shared {
                     })
                 }
                 Some(Killed::Refused(why)) => Some((Stay::Open, why.clone())),
+                Some(Killed::Ended) => None,
                 // Its next request ends an idle connection.
                 Some(Killed::Silent) => (late && former.timeout_ms == 0)
                     .then(|| (Stay::Open, "it hangs, and the pool has no timeout".to_owned())),
@@ -223,6 +225,8 @@ impl Shared {
 /// What a former primary replies when it is to close connections.
 enum Killed {
     Some(usize),
+    /// It has none of them, and no gateway hides their addresses.
+    Ended,
     Refused(String),
     Silent,
 }
@@ -237,13 +241,15 @@ async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
     let requests: Vec<_> = open
         .iter()
         .map(|own| request(["CLIENT", "KILL", &own.to_string()]))
+        .chain([request(["CLIENT", "INFO"])])
         .collect();
     let answers = match Link::dial(&place, None, login, CALL_LIMIT).await {
         Ok(mut link) => link.call(&requests, CALL_LIMIT).await,
         Err(error) => Err(error),
     };
     match answers {
-        Ok(answers) => {
+        Ok(mut answers) => {
+            let is_direct = answers.pop().is_some_and(|info| is_seen_directly(&info, open));
             // One that has ended by itself is no refusal.
             let refusal = answers.iter().find_map(|answer| match answer {
                 Reply::Error(why) if !why.contains("No such client") => Some(why.to_string()),
@@ -253,9 +259,37 @@ async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
                 .iter()
                 .filter(|answer| !matches!(answer, Reply::Error(_)))
                 .count();
-            refusal.map_or(Killed::Some(closed), Killed::Refused)
+            match refusal {
+                Some(why) => Killed::Refused(why),
+                None if closed == 0 && is_direct => Killed::Ended,
+                None => Killed::Some(closed),
+            }
         }
         Err(LinkError::Auth(why)) => Killed::Refused(why),
         Err(_) => Killed::Silent,
+    }
+}
+
+/// Whether an instance sees this host at the address that the connections have here, by its reply to `CLIENT INFO`.
+fn is_seen_directly(info: &Reply, open: &BTreeSet<SocketAddr>) -> bool {
+    let Reply::Bulk(info) = info else { return false };
+    let info = String::from_utf8_lossy(info);
+    let seen = info
+        .split(' ')
+        .find_map(|field| field.strip_prefix("addr=")?.parse::<SocketAddr>().ok());
+    seen.is_some_and(|seen| open.iter().all(|own| own.ip() == seen.ip().to_canonical()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_connection_has_ended_unless_a_gateway_may_hide_it() {
+        let open = BTreeSet::from([SocketAddr::from(([10, 1, 0, 5], 40_000))]);
+        let info = |address: &str| Reply::Bulk(format!("id=7 addr={address} laddr=10.1.0.5:6379 fd=8").into());
+        assert!(is_seen_directly(&info("10.1.0.5:40001"), &open));
+        assert!(!is_seen_directly(&info("10.9.0.1:40001"), &open));
+        assert!(!is_seen_directly(&Reply::Error("ERR unknown subcommand".into()), &open));
     }
 }
