@@ -74,6 +74,8 @@ pub(super) fn cancel(run: &mut Run) {
     let file = run.fleet.file.clone();
     let Some((old, group)) = write_servers(run) else { return };
     run.fleet.write_file();
+    let servers = |run: &Run| run.fleet.file.pools[SPLIT_POOL].servers.len();
+    let written = servers(run);
     let begun = run.command(&["apply", "fleet.toml", "--yes", "--no-wait"]);
     let lasts_ms = run.chance.within(0, 4_000);
     run.pass(lasts_ms);
@@ -85,7 +87,13 @@ pub(super) fn cancel(run: &mut Run) {
     ));
     // When the halves have parted for long, nothing is left to cancel. Some nodes may be behind.
     let is_gone = || run.fleet.published(&group.name).is_none().then_some(());
-    if cancelled.code == 0 && within(APPLIED, is_gone).is_some() {
+    let is_cancelled = cancelled.code == 0 && within(APPLIED, is_gone).is_some();
+    if is_cancelled && servers(run) != written {
+        // The lines of another split are made from these, and must stay in the file: both begin.
+        add(run, group);
+        return plan_and_apply(run, &["--overwrite"]);
+    }
+    if is_cancelled {
         // The lines go out of the file again.
         run.fleet.file = file;
         let place = run.fleet.groups.iter().position(|one| one.name == old).unwrap_or(0);
