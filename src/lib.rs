@@ -17,6 +17,7 @@
 //!   detection/        failure detector of one instance, vote table of the leader
 //!   probing/          when to probe an instance, and what its answers mean to this node
 //!   failover_planner/ what happens next to one group
+//!   redis_clusters/   the picture of a Redis Cluster, and what happens next there
 //!   planned_work/     planned work: what speaks against it, and its next steps
 //!   keepers/          what keepers follow and report, and where they go on in a history
 //!   leadership/       what a leader does with the plans of all groups

@@ -136,3 +136,12 @@ tests:
               summary: "a: a replica in region nj is 1m 30s behind its primary"
               page: "http://1/"
               runbook_url: "http://1/manual/trouble#region-behind"
+  - name: a Redis Cluster without a majority raises an alert, an election in another one does not
+    interval: 15s
+    input_series:
+      - {series: 'cfgserver_raft_is_leader{job="a", instance="1"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="cluster-no-majority"}', values: "1x30"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="cluster-primary-down"}', values: "1 stale"}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 1m, exp_samples: &unserved [{value: 1, labels: 'ALERTS{alertname="RedisClusterSlotsUnserved", alertstate="firing", job="a", kind="cluster-no-majority", severity="critical"}'}]}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 7m, exp_samples: *unserved}

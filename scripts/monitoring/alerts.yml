@@ -94,6 +94,18 @@ groups:
           description: *names
           page: *page
           runbook_url: *runbook
+      # An election that one reading has met is no alert.
+      - alert: RedisClusterSlotsUnserved
+        expr: >-
+          max_over_time(job_kind:cfgserver_problems{kind=~"cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)"}[2m]) > 0
+          and count_over_time(job_kind:cfgserver_problems[2m]) > 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: Redis Clusters that do not serve all their slots ({{ $labels.kind }}): {{ $value }}"
+          description: *names
+          page: *page
+          runbook_url: *runbook
       - alert: RedisRegionCannotTakeOver
         expr: >-
           label_replace(max by (job, region) ((cfgserver_region_groups_elsewhere{region!=""} - cfgserver_region_groups_ready)
@@ -162,7 +174,7 @@ groups:
           runbook_url: *runbook
       - alert: CfgserverProblem
         expr: >-
-          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|given-up|lost-writes|certificate|proxy-fails|proxy-behind|many-requests|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
+          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-behind|many-requests|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
           > 0
         for: 5m
         labels: {severity: warning}

@@ -6,7 +6,8 @@ use crate::cli::nodes::{Asking, Changing, NodesLine, OperatorLine, ask, nodes, o
 use crate::cli::{Invocation, UsageError, Variables};
 use crate::core::model::Age;
 use crate::tools::changes::{
-    self, ChangesWanted, DrainOptions, DrainedHosts, Printing, SwitchOptions, TakeoverOptions, time,
+    self, ChangesWanted, DrainOptions, DrainedHosts, Printing, PromoteOptions, RecoverOptions, ReplaceOptions,
+    SwitchOptions, TakeoverOptions, time,
 };
 use crate::tools::fleet_file::{self, ApplyOptions, PlanOptions};
 use crate::tools::status::{self, About, StatusOptions};
@@ -156,5 +157,23 @@ pub(super) fn read_region(line: RegionLine, variables: Variables) -> Result<Invo
         }
         Some(RegionVerb::Switch(line)) => line.read(variables, changes::switch),
         Some(RegionVerb::Takeover(line)) => line.read(variables, changes::take_over),
+    }
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum RedisClusterVerb {
+    /// Make a replica the primary of its shard; no write is lost
+    Promote(Box<Changing<PromoteOptions>>),
+    /// Let a spare take the place of a node
+    Replace(Box<Changing<ReplaceOptions>>),
+    /// Bring a Redis Cluster back that has lost most of its primaries, or whose nodes have new addresses
+    Takeover(Box<Changing<RecoverOptions>>),
+}
+
+pub(super) fn read_redis_cluster(verb: RedisClusterVerb, variables: Variables) -> Result<Invocation, UsageError> {
+    match verb {
+        RedisClusterVerb::Promote(line) => line.read(variables, changes::promote),
+        RedisClusterVerb::Replace(line) => line.read(variables, changes::replace),
+        RedisClusterVerb::Takeover(line) => line.read(variables, changes::recover),
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct FleetLine {
     /// Loopback address on which to accept FLEET KILL, HANG, REVIVE, STATUS and STATS
     #[arg(long, value_name = "IP:PORT")]
     control: Option<SocketAddr>,
-    /// Print a SENTINEL MONITOR command with this quorum for each group, and exit
+    /// Print a SENTINEL MONITOR command with this quorum for each group, and exit; with --shards, a fleet file
     #[arg(long, value_name = "QUORUM")]
     list: Option<u32>,
     /// Certificate of the instances, which then speak nothing but TLS

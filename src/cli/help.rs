@@ -23,6 +23,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "drain",
             "undrain",
             "balance",
+            "redis-cluster",
             "region",
             "apply",
             "split",

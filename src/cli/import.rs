@@ -9,7 +9,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 
 use crate::cli::nodes::{NODES, NodesLine, OperatorLine, TlsLine, nodes, operator};
 use crate::cli::{Invocation, UsageError, Variables};
-use crate::core::model::{HostPort, Mode};
+use crate::core::model::{HostPort, Mode, RedisClusterName};
 use crate::core::settings::mode_name;
 use crate::platform::secret::Secret;
 use crate::platform::tls::TlsClient;
@@ -28,6 +28,7 @@ changes nothing.
   cfgserver import --mode observe --apply              # stop the nodes from acting
   cfgserver export > groups.conf                       # the groups as lines of a sentinel.conf
   cfgserver import --format toml */nutcracker.yml sentinel.conf > fleet.toml   # the pools of proxies, as a fleet file
+  cfgserver import --redis-cluster 10.1.0.1:7001 --name carts >> fleet.toml    # the section of a Redis Cluster
 
 The plan marks each group as new (+), with changed settings (~), unchanged (=) or refused (!). If one is refused,
 nothing is done at all: correct the group, or leave it out with --skip-refused or --without. In mode observe, the nodes
@@ -74,6 +75,15 @@ pub(super) struct ImportLine {
     /// Print a fleet file with the pools of the proxies, and import nothing
     #[arg(long, value_name = "toml", value_parser = ["toml"], conflicts_with_all = ["from", "apply", "mode"])]
     format: Option<String>,
+    /// Print the section of the fleet file for the Redis Cluster of this node, and import nothing
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["files", "from", "apply", "mode"])]
+    redis_cluster: Option<HostPort>,
+    /// With --redis-cluster: its name in the file
+    #[arg(long, value_name = "NAME", requires = "redis_cluster", default_value = "main", value_parser = |name: &str| RedisClusterName::new(name))]
+    name: RedisClusterName,
+    /// With --redis-cluster: speak TLS with that node, with the same CAs and certificate as with the nodes
+    #[arg(long, requires = "redis_cluster")]
+    redis_cluster_tls: bool,
     /// Address of a running Sentinel, instead of a file
     #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
     from: Option<HostPort>,
@@ -194,6 +204,13 @@ pub(super) fn default_node() -> HostPort {
 
 /// Merges the options and the environment, checks them, and reads the files with passwords.
 pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
+    if let Some(node) = line.redis_cluster.clone() {
+        let mut login = server_login(&line, &variables)?;
+        (_, login.tls) = line.tls.clients(line.redis_cluster_tls)?;
+        return Ok(Invocation::tool(move || {
+            fleet_file::import_redis_cluster(&node, &line.name, &login)
+        }));
+    }
     if line.format.is_some() {
         return read_proxy_files(line, variables);
     }
@@ -279,15 +296,7 @@ fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation
         let fault = "import --format toml needs the files of the proxies, such as nutcracker.yml";
         return Err(UsageError::misused(fault));
     }
-    let mut of_import = Environment::read("CFGSERVER_IMPORT_", variables.iter().cloned())?;
-    let server_login = Login {
-        user: line
-            .auth_user
-            .or_else(|| of_import.take("AUTH_USER"))
-            .unwrap_or_default(),
-        password: of_import.password(line.auth_pass_file, "auth-pass-file", "AUTH_PASS")?,
-        tls: None,
-    };
+    let server_login = server_login(&line, &variables)?;
     let named = NodesLine {
         node: line.node,
         node_user: line.node_user,
@@ -298,6 +307,17 @@ fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation
     Ok(Invocation::tool(move || {
         fleet_file::import_files(&line.files, &nodes, are_named, &server_login)
     }))
+}
+
+/// The login at the servers that are imported, without TLS.
+fn server_login(line: &ImportLine, variables: &Variables) -> Result<Login, UsageError> {
+    let mut of_import = Environment::read("CFGSERVER_IMPORT_", variables.iter().cloned())?;
+    let user = line.auth_user.clone().or_else(|| of_import.take("AUTH_USER"));
+    Ok(Login {
+        user: user.unwrap_or_default(),
+        password: of_import.password(line.auth_pass_file.clone(), "auth-pass-file", "AUTH_PASS")?,
+        tls: None,
+    })
 }
 
 /// The variables that name the nodes. `CFGSERVER_IMPORT_TO` and its login replace those of all commands: a password for one cluster

@@ -116,6 +116,9 @@ enum Verb {
     /// Show how far behind each region is, and move primaries from one to the other
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionLine>),
+    /// Move a primary of a Redis Cluster, replace a node, or bring a lost majority back
+    #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
+    RedisCluster(changes::RedisClusterVerb),
     /// End a drain, and give the host its primaries back
     #[command(after_help = tools::changes::DRAIN_HELP)]
     Undrain(Box<Changing<UndrainOptions>>),
@@ -230,6 +233,7 @@ pub fn read(
         Verb::Drain(line) => changes::read_drain(*line, environment),
         Verb::Balance(line) => line.read(environment, tools::changes::balance),
         Verb::Region(line) => changes::read_region(*line, environment),
+        Verb::RedisCluster(verb) => changes::read_redis_cluster(verb, environment),
         Verb::Undrain(line) => line.read(environment, tools::changes::undrain),
         Verb::ForgetProxy(line) => line.read(environment, tools::changes::forget_proxy),
         Verb::History(line) => line.read(environment, tools::history::run),

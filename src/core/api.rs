@@ -197,10 +197,18 @@ impl WriteReply {
 
     /// Whether the replicated state has carried out a command.
     pub fn is_done(&self) -> bool {
-        let Self::Outcome { outcome, .. } = self else {
-            return false;
-        };
-        matches!(outcome, Outcome::Done { .. })
+        self.done_at().is_some()
+    }
+
+    /// The revision that a command has made, or found, if it was carried out.
+    pub fn done_at(&self) -> Option<Revision> {
+        match self {
+            Self::Outcome {
+                outcome: Outcome::Done { revision },
+                ..
+            } => Some(*revision),
+            _ => None,
+        }
     }
 
     /// Why the replicated state refused a command, if it did.

@@ -88,6 +88,16 @@ listed_enum! {
         ProxiesLeftBehind,
         /// A keeper goes on behind a new primary with what that does not have.
         KeeperKeepsAll,
+        /// The primary of a shard moves to a replica that was the primary less than four timeouts ago.
+        ShardMovesBackTooSoon,
+        /// The primary of a shard moves less than two timeouts after it became that.
+        ShardMovesOnTooSoon,
+        /// The next promotion in a Redis Cluster does not wait for the end of the last one.
+        ShardsMoveTogether,
+        /// A node of a Redis Cluster is removed before the spare that replaces it has the data.
+        ForgetsBeforeTheCopy,
+        /// Replicas are promoted without a vote although a majority of the primaries can vote.
+        TakeoverWithMajority,
     }
 }
 

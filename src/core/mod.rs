@@ -23,6 +23,7 @@ pub mod planned_work;
 pub mod pools;
 pub mod probing;
 pub mod proxies;
+pub mod redis_clusters;
 pub mod redis_settings;
 pub mod release;
 pub mod resp;

@@ -10,6 +10,7 @@
 //! script_runner: its queue       | scripts   | server
 //! server: proxies, their agents  | proxies   | proxies, which sends them to the leader
 //! server: what it finds wrong    | complaints| status
+//! leader: on every node          | redis_clusters | server, witness
 //! leader: all proxies, settings  | registry, | server, for metrics
 //!                                | redis_settings
 //! ```
@@ -32,10 +33,11 @@ use crate::core::api::NodeStatus;
 use crate::core::foreign_sentinels::{Foreigners, Hello};
 use crate::core::keepers::Keepers;
 use crate::core::model::{
-    Address, Complaints, Group, GroupId, InstanceLogin, Instant, Permission, Reception, Revision, Role, Sighting,
-    Sightings, Times, Verdict, Work, sightings_of,
+    Address, ClusterPicture, Complaints, Group, GroupId, InstanceLogin, Instant, Permission, Reception,
+    RedisClusterName, Revision, Role, Sighting, Sightings, Times, Verdict, Work, sightings_of,
 };
 use crate::core::proxies::{KnownProxies, Registry, SeenProxy};
+use crate::core::redis_clusters::KnownClusters;
 use crate::core::rollout::{KnownSettings, RolloutView, SettingsReport, wanted};
 use crate::core::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use crate::core::scripts::Pending;
@@ -86,6 +88,8 @@ pub struct Board {
     pub keepers: Mutex<Keepers>,
     /// What Redis instances have of the settings that are wanted of them, while this node leads.
     pub redis_settings: Mutex<KnownSettings>,
+    /// The pictures of Redis Clusters.
+    pub redis_clusters: Mutex<KnownClusters>,
     switch_counts: Mutex<SwitchCounts>,
     revision: watch::Sender<Revision>,
     // One map: a map per group would be mostly empty space, ten thousand times.
@@ -112,6 +116,7 @@ impl Board {
             registry: Mutex::default(),
             keepers: Mutex::default(),
             redis_settings: Mutex::default(),
+            redis_clusters: Mutex::default(),
             switch_counts: Mutex::default(),
             revision: watch::Sender::new(0),
             sightings: Mutex::default(),
@@ -306,6 +311,10 @@ impl Sightings for Board {
 
     fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
         lock(&self.receptions).lacking_logins(group)
+    }
+
+    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        lock(&self.redis_clusters).picture(name)
     }
 
     fn foreign_sentinels(&self, group: GroupId, now: Instant) -> Vec<Address> {

@@ -27,6 +27,7 @@ pub mod server;
 mod start;
 mod status;
 mod wiring;
+mod witness;
 
 pub use config::{Founding, Limits, Protection, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
 pub use lost_writes::LostWritesFolder;

@@ -168,7 +168,15 @@ impl Fleet {
     fn of(state: &State) -> Self {
         Self {
             nodes: state.nodes().len() as u64,
-            instances: state.groups().map(|group| group.members.len() as u64).sum(),
+            instances: state
+                .groups()
+                .map(|group| group.members.len())
+                .chain(
+                    state
+                        .redis_clusters()
+                        .map(|cluster| cluster.nodes.len() + cluster.outsiders().count()),
+                )
+                .sum::<usize>() as u64,
         }
     }
 }

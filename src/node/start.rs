@@ -30,10 +30,10 @@ use crate::platform::tls::{Tls, TlsClient};
 use crate::redis::ConnectionLender;
 
 use super::ports::{Port, Ports};
-use super::protection;
 use super::proxies;
 use super::status::StatusKeeper;
 use super::wiring::{ToHub, ToLeader};
+use super::{protection, witness};
 
 /// How long a stopping leader waits until another node has taken over leadership. That takes four round trips between nodes,
 /// which have up to 200 ms each without any option.
@@ -177,6 +177,8 @@ impl Node {
         }
         let sending = proxies::send(board.clone(), handle.clone(), config.node_id, clock);
         tasks.spawn("proxies", until(tasks.stopping(), sending));
+        let sending = witness::send(board.clone(), handle.clone(), config.node_id, clock);
+        tasks.spawn("witness", until(tasks.stopping(), sending));
         let listener_mode = if config.strict_sentinel {
             ListenerMode::StrictSentinel
         } else {

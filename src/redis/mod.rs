@@ -20,6 +20,7 @@ mod order_form;
 mod order_link;
 mod order_requests;
 mod permissions;
+mod question_link;
 mod replication;
 mod sent_secrets;
 mod sentinels;
@@ -35,6 +36,7 @@ pub use order_form::{Form, Reading};
 pub use order_link::{OrderLink, find_others};
 pub use order_requests::OrderRequests;
 pub use permissions::reception;
+pub use question_link::QuestionLink;
 pub use replication::{
     Answers, CommandReader, CopyEnd, CopyLink, DeletedKey, Deletion, Effect, HistoryLink, KeyLives, Leaver,
     OwnWritesError, ResyncError, StreamCommand, StreamError, StreamLink, WriteTally, ask_about_deletions,

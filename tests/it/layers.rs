@@ -54,6 +54,7 @@ const CORE: &[&str] = &[
     // Decisions.
     "detection",
     "failover_planner",
+    "redis_clusters",
     "planned_work",
     "rollout",
     "fleet",

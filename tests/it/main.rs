@@ -52,6 +52,7 @@ mod proxy_listen;
 mod raft;
 mod read_policy;
 mod real_sentinel;
+mod redis_clusters;
 mod redis_link;
 mod refusals;
 mod regions;

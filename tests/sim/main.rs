@@ -28,6 +28,7 @@ mod queue;
 mod reached;
 mod record;
 mod redis;
+mod redis_clusters;
 mod runner;
 mod seeds;
 mod settings;
@@ -50,6 +51,13 @@ fn main() -> std::process::ExitCode {
         let failed = full::checks();
         println!("checks that failed: {failed:?}");
         return std::process::ExitCode::from(u8::from(!failed.is_empty()));
+    }
+    if words.iter().any(|word| word == "--redis-clusters") {
+        return redis_clusters::main(&words);
+    }
+    let is_usual = !words.iter().any(|word| word.starts_with("--seed"));
+    if is_usual && redis_clusters::main(&words) != std::process::ExitCode::SUCCESS {
+        return std::process::ExitCode::FAILURE;
     }
     runner::main(words)
 }

@@ -6,13 +6,14 @@ use std::process::ExitCode;
 
 use cfgserver::core::defects::{Mutation, switch};
 
-const USAGE: &str = "usage: scripts/sim [--full] --mutations [--quick] | --mutation NAME";
+const USAGE: &str = "usage: scripts/sim [--full | --redis-clusters] --mutations [--quick] | --mutation NAME";
 
 /// Where a defect is looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Simulator {
     Fast,
     Full,
+    Shards,
 }
 
 impl Simulator {
@@ -21,6 +22,7 @@ impl Simulator {
         match self {
             Self::Fast => 500,
             Self::Full => 100,
+            Self::Shards => 50,
         }
     }
 }
@@ -29,6 +31,15 @@ impl Simulator {
 /// simulator does not run, or the other one finds it in less time.
 fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
     match (simulator, mutation) {
+        (
+            _,
+            Mutation::ShardMovesBackTooSoon
+            | Mutation::ShardMovesOnTooSoon
+            | Mutation::ShardsMoveTogether
+            | Mutation::ForgetsBeforeTheCopy
+            | Mutation::TakeoverWithMajority,
+        ) => (simulator == Simulator::Shards).then_some(300),
+        (Simulator::Shards, _) => None,
         (
             Simulator::Fast,
             Mutation::StageForgotten
@@ -106,7 +117,7 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
 /// What is looked for.
 #[derive(Default)]
 struct Wanted {
-    full_only: bool,
+    only: Option<Simulator>,
     quick: bool,
     name: Option<String>,
 }
@@ -118,7 +129,8 @@ impl Wanted {
         while let Some(word) = rest.next() {
             match word.as_str() {
                 "--mutations" => {}
-                "--full" => wanted.full_only = true,
+                "--full" => wanted.only = Some(Simulator::Full),
+                "--redis-clusters" => wanted.only = Some(Simulator::Shards),
                 "--quick" => wanted.quick = true,
                 "--mutation" => wanted.name = Some(rest.next().ok_or("which?")?.clone()),
                 // What cargo test passes on means nothing here.
@@ -139,10 +151,8 @@ impl Wanted {
             Some(name) => *name == format!("{mutation:?}"),
             None => !self.quick || limit <= simulator.quick_seeds(),
         };
-        let there = match simulator {
-            Simulator::Fast => !self.full_only,
-            Simulator::Full => cfg!(feature = "sim"),
-        };
+        let is_built = simulator != Simulator::Full || cfg!(feature = "sim");
+        let there = is_built && self.only.is_none_or(|only| only == simulator);
         (meant && there).then_some(limit)
     }
 }
@@ -165,7 +175,7 @@ fn run(wanted: &Wanted) -> ExitCode {
         "mutation", "simulator", "seed", "of"
     );
     for mutation in Mutation::ALL {
-        let simulators = [Simulator::Fast, Simulator::Full];
+        let simulators = [Simulator::Fast, Simulator::Full, Simulator::Shards];
         let limits = simulators.map(|simulator| wanted.seeds_max(simulator, mutation));
         let looked_for = simulators
             .into_iter()
@@ -209,6 +219,7 @@ fn catch(simulator: Simulator, mutation: Mutation, limit: u64) -> Option<(u64, S
 fn hunt(simulator: Simulator, seeds: RangeInclusive<u64>) -> Option<(u64, String)> {
     match simulator {
         Simulator::Fast => crate::runner::hunt(seeds),
+        Simulator::Shards => crate::redis_clusters::hunt(seeds),
         #[cfg(feature = "sim")]
         Simulator::Full => crate::full::hunt(seeds),
         #[cfg(not(feature = "sim"))]

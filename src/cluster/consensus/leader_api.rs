@@ -12,6 +12,7 @@ use crate::core::model::{By, GroupId, GroupName, NodeId, Term};
 use crate::core::planned_work::PlannedRequest;
 use crate::core::proxies::ProxyRequest;
 use crate::core::rollout::SettingsQuery;
+use crate::core::state::Command;
 
 pub type Working = Pin<Box<dyn Future<Output = Result<WriteReply, WriteError>> + Send>>;
 
@@ -31,6 +32,10 @@ pub trait LeaderApi: Send + Sync {
     fn planned(&self, request: PlannedRequest, by: By) -> Working;
     /// Refuses to manage a group that Sentinels of others watch.
     fn may_manage(&self, _group: GroupName) -> Checking {
+        Box::pin(async { Ok(()) })
+    }
+    /// Refuses to make a group of a node of a Redis Cluster.
+    fn may_monitor(&self, _command: Command) -> Checking {
         Box::pin(async { Ok(()) })
     }
     /// `CFG CHANGES RESUME` of a group is committed: its next move need not wait.

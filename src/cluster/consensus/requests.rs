@@ -142,6 +142,8 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::RegionTakeover(takeover) => (4, !takeover.check),
                     PlannedRequest::Drain(drain) => (3, !drain.check),
                     PlannedRequest::Members(_) => (3, true),
+                    PlannedRequest::RedisCluster(request) => (5, !request.check),
+                    PlannedRequest::Missing(_) => (5, false),
                     PlannedRequest::Status => (3, false),
                 };
                 let handler = service(|leader, by| leader.planned(request.as_ref().clone(), by));

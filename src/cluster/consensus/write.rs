@@ -138,6 +138,9 @@ impl Core {
                 if let (Some(group), Ok(leader_api)) = (managed, leader_api()) {
                     leader_api.may_manage(group).await?;
                 }
+                if let (Command::Monitor { .. } | Command::Configure { .. }, Ok(leader_api)) = (command, leader_api()) {
+                    leader_api.may_monitor(command.clone()).await?;
+                }
                 let resumed = match command {
                     Command::Planned { change } => change.resumed_group(),
                     _ => None,

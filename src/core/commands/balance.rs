@@ -44,8 +44,16 @@ fn parse(words: &[Bytes]) -> Result<Option<BalanceRequest>, Reply> {
 /// The primaries that have not moved stay.
 fn cancel(view: &View<'_>) -> Effect {
     let groups: BTreeMap<_, _> = view.state.wishes().map(|(group, _)| (group.id, None)).collect();
-    if groups.is_empty() {
+    let shards = view.state.redis_clusters().map(|cluster| {
+        let spread = cluster.work.wishes.iter().filter(|(_, wish)| wish.spreads);
+        (
+            cluster.name.clone(),
+            spread.map(|(shard, _)| (*shard, None)).collect::<BTreeMap<_, _>>(),
+        )
+    });
+    let shards: BTreeMap<_, _> = shards.filter(|(_, shards)| !shards.is_empty()).collect();
+    if groups.is_empty() && shards.is_empty() {
         return Effect::Reply(Reply::OK);
     }
-    change(PlannedWorkChange::Wish { groups })
+    change(PlannedWorkChange::wishes(groups, shards))
 }

@@ -7,15 +7,16 @@ use bytes::Bytes;
 
 use crate::core::api::{Write, WriteReply};
 use crate::core::commands::author::next_reason;
+use crate::core::commands::redis_cluster::cluster_named;
 use crate::core::commands::sentinel_read::{group_named, known_group};
 use crate::core::commands::sentinel_write::{ask_leader, write};
 use crate::core::commands::spec::Changes;
 use crate::core::commands::{Effect, Session};
-use crate::core::model::{Age, Group, PlannedWork, Timestamp, parse_time};
+use crate::core::model::{Age, PlannedWork, RedisCluster, Timestamp, parse_time};
 use crate::core::planned_work::{DrainRequest, PlannedRequest, PlannedStatus};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
-use crate::core::state::{Command, MembersChange, PlannedWorkChange};
+use crate::core::state::{Command, MembersChange, PlannedWorkChange, RedisClusterChange};
 use crate::core::view::View;
 
 /// Most hosts of one request, and most proxies that it ignores.
@@ -36,6 +37,10 @@ pub(super) fn changes(args: &[Bytes]) -> Changes {
 pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     let words: Vec<Vec<u8>> = args[2..].iter().map(|word| word.to_ascii_lowercase()).collect();
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let named = args[2..].last().and_then(|name| cluster_named(view, name));
+    if let Some(effect) = named.and_then(|cluster| of_redis_cluster(session, view, cluster, &words)) {
+        return effect;
+    }
     match words.as_slice() {
         [] => Ok(list(view, None, in_lines)),
         [b"pause"] => Ok(switch(PlannedWork::Paused)),
@@ -64,7 +69,35 @@ fn of_group(view: &View<'_>, name: &[u8], show: Show) -> Result<Effect, Reply> {
     let before = || view.state.group_before_split(std::str::from_utf8(name).ok()?).cloned();
     let group = group_named(view, name).or_else(before);
     let group = group.ok_or(Reply::error(errors::NO_SUCH_MASTER))?;
-    Ok(list(view, Some(&group), show))
+    let hosts = group.members.keys().map(|address| address.ip.to_string());
+    Ok(list(view, Some((group.name.to_string(), hosts.collect())), show))
+}
+
+/// The same requests with the name of a Redis Cluster; `None` if the last word is no name.
+fn of_redis_cluster(
+    session: &Session,
+    view: &View<'_>,
+    cluster: &RedisCluster,
+    words: &[&[u8]],
+) -> Option<Result<Effect, Reply>> {
+    let change = |change| {
+        let name = cluster.name.clone();
+        known_user(session).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
+    };
+    let only = || {
+        Some((
+            cluster.name.to_string(),
+            cluster.nodes.values().map(|node| node.address.ip.to_string()).collect(),
+        ))
+    };
+    Some(match words {
+        [b"pause" | b"resume" | b"json"] => return None,
+        [b"resume", _] => change(RedisClusterChange::Resume),
+        [b"cancel", _] => change(RedisClusterChange::Cancel),
+        [b"json", _] => Ok(list(view, only(), as_json)),
+        [_] => Ok(list(view, only(), in_lines)),
+        _ => return None,
+    })
 }
 
 /// The name of the group that a group is still a part of, or else its own: lists show both.
@@ -146,13 +179,11 @@ fn as_json(status: &PlannedStatus, _: Timestamp) -> Reply {
     Reply::bulk(serde_json::to_string(status).unwrap_or_default())
 }
 
-/// Planned work as the leader sees it; without a leader, as this node has it on record.
-fn list(view: &View<'_>, group: Option<&Group>, show: Show) -> Effect {
+/// Planned work as the leader sees it; without a leader, as this node has it on record. `of` is a name with its hosts.
+fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: Show) -> Effect {
     let wall = view.times.wall;
     let recorded = PlannedStatus::recorded(&view.state, wall);
-    let name = group.map(|group| group.name.to_string());
-    let hosts: Option<BTreeSet<String>> =
-        group.map(|group| group.members.keys().map(|address| address.ip.to_string()).collect());
+    let (name, hosts) = of.unzip();
     let only = move |mut status: PlannedStatus| {
         status
             .drains
@@ -160,9 +191,17 @@ fn list(view: &View<'_>, group: Option<&Group>, show: Show) -> Effect {
         status
             .groups
             .retain(|row| name.as_ref().is_none_or(|name| row.group == *name));
+        status
+            .redis_clusters
+            .retain(|row| name.as_ref().is_none_or(|name| row.name == *name));
         show(&status, wall)
     };
-    if view.node.leader.is_none() || recorded.is_done() {
+    // Only the leader knows whether all nodes have forgotten one that was replaced.
+    let has_retired = view
+        .state
+        .redis_clusters()
+        .any(|cluster| !cluster.work.retired.is_empty());
+    if view.node.leader.is_none() || recorded.is_done() && !has_retired {
         return Effect::Reply(only(recorded));
     }
     Effect::Write {

@@ -147,5 +147,12 @@ fn names(state: &State) -> BTreeSet<String> {
     let users = state.users().all().into_keys().map(|name| name.to_string());
     let nodes = state.nodes().keys().map(|id| format!("node-{id}"));
     let others = [ObjectKind::DEFAULTS, ObjectKind::CLUSTER].map(str::to_owned);
-    groups.chain(pools).chain(users).chain(nodes).chain(others).collect()
+    let clusters = state.redis_clusters().map(|cluster| cluster.name.to_string());
+    groups
+        .chain(clusters)
+        .chain(pools)
+        .chain(users)
+        .chain(nodes)
+        .chain(others)
+        .collect()
 }

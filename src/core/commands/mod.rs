@@ -43,6 +43,7 @@ mod proxies;
 mod publish;
 mod pubsub;
 mod reads;
+mod redis_cluster;
 mod redis_settings;
 mod region;
 mod replica;

@@ -29,7 +29,7 @@ pub(super) fn replica(session: &mut Session, view: &View<'_>, args: &[Bytes]) ->
     }
 }
 
-fn address(text: &[u8]) -> Result<Address, Reply> {
+pub(super) fn address(text: &[u8]) -> Result<Address, Reply> {
     let address = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     address.ok_or(Reply::error(errors::INVALID_INSTANCE))
 }

@@ -266,6 +266,7 @@ fn rejected(rejection: &Rejection) -> Reply {
         | Rejection::Invalid
         | Rejection::NotACandidate
         | Rejection::Outsider(_)
+        | Rejection::ClusterNode(_)
         | Rejection::User(_)
         | Rejection::Broken(_) => errors::refused(rejection),
     }

@@ -5,11 +5,12 @@ use serde::Serialize;
 
 use crate::core::commands::changes::hosts;
 use crate::core::commands::pools::named;
+use crate::core::commands::redis_cluster::cluster_named;
 use crate::core::commands::sentinel_read::known_group;
 use crate::core::commands::{Effect, Session};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
-use crate::core::status::{FleetStatus, GroupList, GroupStatus, Only, Shared, Sources, Whole};
+use crate::core::status::{FleetStatus, GroupList, GroupStatus, Only, RedisClusterStatus, Shared, Sources, Whole};
 use crate::core::view::{ListenerMode, View};
 
 /// `[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY no-primary|one-copy|unknown|no-pool]`
@@ -28,6 +29,13 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
             }),
             whole: Whole::Fleet,
         },
+        [name] if cluster_named(view, name).is_some() => {
+            let name = name.clone();
+            Effect::Survey(Box::new(move |view: &View<'_>| match cluster_named(view, &name) {
+                Some(cluster) => Reply::bulk(document(&RedisClusterStatus::new(&sources(view), cluster))),
+                None => Reply::error(errors::NO_SUCH_REDIS_CLUSTER),
+            }))
+        }
         [name] => {
             known_group(view, name)?;
             let name = name.clone();

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::future::join;
 
 use crate::core::conversations::{ASK_LIMIT, LeaderContext, Request};
-use crate::core::model::{Address, Group, InstanceLogin};
-use crate::core::planned_work::{Access, Admission};
+use crate::core::model::{Address, InstanceLogin};
+use crate::core::planned_work::{Access, Admission, Joined};
 use crate::core::resp::{Reply, request};
 
 /// Whether it is tried what the nodes may change.
@@ -56,13 +56,13 @@ pub(super) async fn try_replica_login(
 /// What an instance lacks before it can copy `source`, a member of the group.
 pub(super) async fn admission(
     context: &dyn LeaderContext,
-    group: &Group,
+    group: Joined<'_>,
     newcomer: Address,
     source: Address,
 ) -> Result<Admission, String> {
     let (primary, of_newcomer) = join(of(context, group, group.primary), of(context, group, newcomer)).await;
     let (primary, mut of_newcomer) = (primary?, of_newcomer?);
-    let login = InstanceLogin::new(newcomer, &group.config);
+    let login = InstanceLogin::new(newcomer, group.config);
     try_replica_login(context, login, &primary, &mut of_newcomer).await;
     let of_source = match source == group.primary {
         true => primary.clone(),
@@ -71,10 +71,10 @@ pub(super) async fn admission(
     Admission::new(group, &primary, &of_source, &of_newcomer)
 }
 
-async fn of(context: &dyn LeaderContext, group: &Group, address: Address) -> Result<Access, String> {
+async fn of(context: &dyn LeaderContext, group: Joined<'_>, address: Address) -> Result<Access, String> {
     let asked = ask(
         context,
-        InstanceLogin::new(address, &group.config),
+        InstanceLogin::new(address, group.config),
         Vec::new(),
         Tries::No,
     )

@@ -2,12 +2,13 @@
 
 use tracing::info;
 
+use super::redis_clusters::fresh_pictures;
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::{LeaderContext, LeaderSees};
 use crate::core::model::By;
 use crate::core::planned_work::{BalanceRequest, check_balance};
-use crate::core::state::{Command, PlannedWorkChange};
+use crate::core::state::Command;
 
 /// Gives primaries their wishes.
 pub(super) async fn balance(
@@ -18,16 +19,20 @@ pub(super) async fn balance(
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
         let (term, state) = checked.next_check()?;
-        let (seen, times) = (LeaderSees::new(context, term, &state), state.times(context.times()));
-        let (plan, groups) = check_balance(&state, request, &seen, times, seen.now);
-        if request.check || groups.is_empty() {
+        let fresh = fresh_pictures(context, &state, state.redis_clusters().collect()).await;
+        let seen = LeaderSees {
+            fresh,
+            ..LeaderSees::new(context, term, &state)
+        };
+        let times = state.times(context.times());
+        let (plan, change) = check_balance(&state, request, &seen, times, seen.now);
+        if request.check || plan.moves.is_empty() {
             return WriteReply::document(&plan);
         }
         if !plan.refused.is_empty() {
             let reasons = plan.refused.join("; ");
             return Err(WriteError::RefusedWithCode(format!("CANNOTBALANCE {reasons}")));
         }
-        let change = PlannedWorkChange::Wish { groups };
         if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (moves, reason) = (plan.moves.len(), &request.reason);
             info!(target: "cfgserver::control", revision, moves, reason, "primaries are spread");

@@ -13,11 +13,13 @@ use crate::core::conversations::OrderLinks;
 use crate::core::failover_planner::Order;
 use crate::core::keepers::Keepers;
 use crate::core::model::{
-    Address, Age, By, Group, GroupId, HostName, Instant, Revision, Sighting, Sightings, Term, Times,
+    Address, Age, By, ClusterPicture, Group, GroupId, HostName, Instant, NodeId, RedisClusterName, Revision, Sighting,
+    Sightings, Term, Times,
 };
 use crate::core::planned_work::Observed;
 use crate::core::pools::PoolName;
 use crate::core::proxies::Registry;
+use crate::core::redis_clusters::KnownClusters;
 use crate::core::ring::CharSign;
 use crate::core::rollout::KnownSettings;
 use crate::core::state::{Command, State};
@@ -27,6 +29,7 @@ pub type FormerClients = BTreeMap<Address, (Revision, BTreeSet<IpAddr>)>;
 
 /// The leader around a conversation.
 pub trait LeaderContext: Send + Sync {
+    fn node(&self) -> NodeId;
     /// The term, while this node leads.
     fn term(&self) -> Option<Term>;
     /// This node leads, and no other can, right now.
@@ -39,6 +42,7 @@ pub trait LeaderContext: Send + Sync {
     fn redis_settings(&self) -> MutexGuard<'_, KnownSettings>;
     fn keepers(&self) -> MutexGuard<'_, Keepers>;
     fn former_clients(&self) -> MutexGuard<'_, FormerClients>;
+    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters>;
     /// Requests that change instances, and were sent and not answered yet.
     fn orders(&self) -> &AtomicUsize;
 
@@ -68,6 +72,8 @@ pub struct LeaderSees<'a> {
     pub term: Term,
     pub state: &'a State,
     pub now: Instant,
+    /// Redis Clusters that were just asked. Of the others, the last picture counts.
+    pub fresh: BTreeMap<RedisClusterName, Arc<ClusterPicture>>,
 }
 
 impl<'a> LeaderSees<'a> {
@@ -78,6 +84,7 @@ impl<'a> LeaderSees<'a> {
             term,
             state,
             now,
+            fresh: BTreeMap::new(),
         }
     }
 
@@ -94,6 +101,11 @@ impl<'a> LeaderSees<'a> {
 impl Observed for LeaderSees<'_> {
     fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
         self.context.seen(group)
+    }
+
+    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        let last = || self.context.redis_clusters().picture(name);
+        self.fresh.get(name).cloned().or_else(last)
     }
 
     fn behind(&self, pool: &PoolName, version: Revision) -> Vec<String> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tracing::info;
 
+use super::redis_clusters::fresh_pictures;
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::{ASK_LIMIT, LeaderContext, LeaderSees, all};
@@ -30,7 +31,12 @@ pub(super) async fn drain(
         let (term, state) = checked.next_check()?;
         let settings = settings_around(context, &state, request).await;
         let named = named_nodes(context, &state).await;
-        let (seen, times) = (LeaderSees::new(context, term, &state), state.times(context.times()));
+        let fresh = fresh_pictures(context, &state, state.redis_clusters_on_any(&request.hosts).collect()).await;
+        let seen = LeaderSees {
+            fresh,
+            ..LeaderSees::new(context, term, &state)
+        };
+        let times = state.times(context.times());
         let (mut plan, new) = check_drain(&state, request, &seen, &settings, times, seen.now);
         if !plan.refused.iter().any(|known| known.kind == ObstacleKind::Majority) {
             plan.refused.extend(lost_majority(&state, request, &named));
@@ -110,7 +116,17 @@ async fn settings_around(
 ) -> BTreeMap<Address, InstanceSettings> {
     let groups: BTreeSet<GroupId> = wanted.hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     let groups = groups.iter().filter_map(|id| state.group(*id));
-    read_settings(context, groups.flat_map(|group| logins(group)).collect()).await
+    let mut instances: Vec<InstanceLogin> = groups.flat_map(|group| logins(group)).collect();
+    for cluster in state.redis_clusters_on_any(&wanted.hosts) {
+        let config = state.config_of(&cluster.config);
+        instances.extend(
+            cluster
+                .nodes
+                .values()
+                .map(|node| InstanceLogin::new(node.address, &config)),
+        );
+    }
+    read_settings(context, instances).await
 }
 
 /// How the nodes log in at the members of a group.

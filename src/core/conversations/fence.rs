@@ -61,7 +61,8 @@ impl Fence<'_> {
         order: &Order,
     ) -> Result<Option<Facts>, OrderError> {
         let _under_way = UnderWay::new(self.context);
-        let may_write = |facts: &Facts| self.may_write(facts);
+        // A node of a Redis Cluster refuses REPLICAOF, but it would hold its clients back.
+        let may_write = |facts: &Facts| !facts.cluster_enabled && self.may_write(facts);
         connection.execute(order, self.process, &may_write, self.limit).await
     }
 

@@ -4,13 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::redis_clusters::ask_seeds;
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::rollout::{ask_for_settings, due_for_settings, read_settings};
 use crate::core::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, instance_changes, key_scan};
 use crate::core::failover_planner::needs_upgrade;
-use crate::core::fleet::{self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, SeenSentinels, Surroundings};
-use crate::core::model::{Address, Age, By, Facts, Group, GroupConfig, GroupId, GroupName, InstanceLogin, Term};
+use crate::core::fleet::{
+    self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, SeenSeeds, SeenSentinels, Surroundings,
+};
+use crate::core::model::{
+    Address, Age, By, Facts, Group, GroupConfig, GroupId, GroupName, InstanceLogin, RedisClusterName, Term,
+};
 use crate::core::planned_work::Newcomers;
 use crate::core::proxies::Registry;
 use crate::core::rollout::SeenSettings;
@@ -64,6 +69,8 @@ struct Replies {
     sentinels: BTreeMap<Address, SeenSentinels>,
     /// The settings of the instances of new groups.
     settings: BTreeMap<Address, SeenSettings>,
+    /// The seeds of Redis Clusters.
+    seeds: BTreeMap<RedisClusterName, SeenSeeds>,
 }
 
 async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> Replies {
@@ -80,6 +87,7 @@ async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &F
         samples: sample_keys(context, state, request).await,
         sentinels: ask_for_sentinels(context, state, request).await,
         settings: settings_of_new_groups(context, state, request).await,
+        seeds: ask_seeds(context, state, request).await,
     }
 }
 
@@ -123,6 +131,7 @@ fn make_plan(
         outrunning_proxies: &|pool, file| proxies(&|registry| registry.outrunning(state, pool, file)),
         client_lists: &|pool| context.registry().of(term, context.now()).client_lists(pool),
         sentinels: &replies.sentinels,
+        seeds: &replies.seeds,
         instance: &instance,
     };
     fleet::plan(state, request, &around)

@@ -73,5 +73,7 @@ pub async fn monitor(context: &dyn LeaderContext, wanted: Monitoring, by: By) ->
             }
         },
     };
-    context.propose(wanted.at(ip), by).await
+    let command = wanted.at(ip);
+    super::check_monitor(context, &command).await?;
+    context.propose(command, by).await
 }

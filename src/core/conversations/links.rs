@@ -58,6 +58,15 @@ pub trait OrderLinks: Send + Sync + 'static {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    /// Opens a connection for questions that are asked again and again.
+    fn open_for_questions(
+        &self,
+        _to: InstanceLogin,
+        _limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn QuestionConnection>, OrderError>> {
+        Box::pin(async { Err(LinkError::Refused.into()) })
+    }
+
     /// The nodes of other clusters that act on an instance.
     fn others(&self, _to: InstanceLogin, _limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {
         Box::pin(async { Ok(Others::default()) })
@@ -98,6 +107,13 @@ pub struct Leaver {
 
 /// What must hold right before a write, with the last INFO that was read on the connection.
 pub type MayWrite<'a> = &'a (dyn Fn(&Facts) -> bool + Sync);
+
+/// A connection on which nothing is changed. It is of no use after an error.
+pub trait QuestionConnection: Send + Sync {
+    /// Sends requests; the replies may be refusals.
+    fn ask<'a>(&'a mut self, requests: &'a [Request], limit: Duration)
+    -> BoxFuture<'a, Result<Vec<Reply>, OrderError>>;
+}
 
 /// A connection of a leader to one process.
 pub trait InstanceConnection: Send {

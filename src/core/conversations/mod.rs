@@ -27,6 +27,7 @@ mod links;
 mod lost_writes;
 mod managers;
 mod orders;
+mod redis_clusters;
 mod regions;
 mod rollout;
 mod rollout_change;
@@ -44,10 +45,11 @@ pub use former_primary::take_back;
 pub use host_names::{look_for_host, monitor};
 pub use keepers::watch_keepers;
 pub use key_scan::{KeptScan, clean};
-pub use links::{InstanceConnection, Leaver, MayWrite, OrderConnection, OrderLinks, Request};
+pub use links::{InstanceConnection, Leaver, MayWrite, OrderConnection, OrderLinks, QuestionConnection, Request};
 pub use lost_writes::{Leaving, Writes, let_go_on};
 pub use managers::{check_managers, to_be_managed};
 pub use orders::{JobDone, do_job, open_for_orders};
+pub use redis_clusters::{ClusterWatch, check_monitor};
 pub use rollout::roll_out;
 pub use settings_survey::{report_settings, survey_settings};
 pub use standing::{StandingLooks, give_way, look_for_others, may_act};
@@ -83,7 +85,8 @@ pub async fn plan_work(
         PlannedRequest::RegionSwitch(request) => regions::switch(context, request, by).await,
         PlannedRequest::RegionTakeover(request) => regions::take_over(context, request, by).await,
         PlannedRequest::Members(request) => instance_changes::change(context, request, by).await,
-        PlannedRequest::Status => Ok(WriteReply::Accepted),
+        PlannedRequest::RedisCluster(request) => redis_clusters::request(context, request, by).await,
+        PlannedRequest::Missing(_) | PlannedRequest::Status => Ok(WriteReply::Accepted),
     }
 }
 

@@ -60,6 +60,14 @@ impl StandingLooks {
     async fn next(&mut self, context: &dyn LeaderContext, state: &State) -> Option<Standing> {
         let standing = &state.header().standing;
         let mut instances = answering(context, state.groups().map(AsRef::as_ref))?;
+        for cluster in state.redis_clusters() {
+            let (picture, config) = (
+                context.redis_clusters().picture(&cluster.name)?,
+                state.config_of(&cluster.config),
+            );
+            let first = picture.answering().next();
+            instances.extend(first.map(|(node, _)| InstanceLogin::new(node.address, &config)));
+        }
         if *standing == Standing::Ready {
             self.rounds += 1;
             let skipped = self.rounds * ASKED_AGAIN % instances.len().max(1);
@@ -125,14 +133,21 @@ async fn find_others(context: &dyn LeaderContext, instances: Vec<InstanceLogin>)
 /// Whether this cluster may give an order to an instance of a group. Before the first order it looks for other clusters
 /// once more, and commits that it acts.
 pub async fn may_act(context: &dyn LeaderContext, group: &Group) -> bool {
+    may_act_on(context, || {
+        answering(context, std::iter::once(group)).unwrap_or_default()
+    })
+    .await
+}
+
+/// The same for any instances.
+pub(super) async fn may_act_on(context: &dyn LeaderContext, instances: impl FnOnce() -> Vec<InstanceLogin>) -> bool {
     let state = context.state();
     match state.header().standing {
         Standing::Acts => return true,
         Standing::Watches { .. } | Standing::Replaced { .. } => return false,
         Standing::Ready => {}
     }
-    let instances = answering(context, std::iter::once(group)).unwrap_or_default();
-    let next = match find_others(context, instances).await {
+    let next = match find_others(context, instances()).await {
         Some((_, others)) => Standing::Watches { others: others.text() },
         None => Standing::Acts,
     };

@@ -30,7 +30,7 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
     }
     let admission = match &visit.order {
         VisitOrder::Look => return look(context, login).await,
-        VisitOrder::Copy { from, .. } => access::admission(context, &group, visit.address, *from).await,
+        VisitOrder::Copy { from, .. } => access::admission(context, group.as_ref().into(), visit.address, *from).await,
         VisitOrder::Detach { .. } => Ok(Admission::default()),
     };
     let done = match admission {

@@ -8,6 +8,7 @@
 //!
 //! Pure: every method takes `now`. Not here: sockets, timers, and what follows from a tally (that is `planner`).
 
+mod cluster_replies;
 mod failure_detector;
 mod info;
 mod own_votes;
@@ -18,6 +19,9 @@ mod vote_table;
 mod watchers;
 mod write_refusals;
 
+pub use cluster_replies::{
+    ViewError, connection_ages, has_open_migration, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+};
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{Cause, DetectorRules, FailureDetector, PingAnswer, ProbeLevel, Seen};
 pub use info::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, databases, first_in_backlog, number_in, parse_info};

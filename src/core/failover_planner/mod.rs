@@ -41,6 +41,7 @@ mod sources;
 pub mod stages;
 
 pub use candidates::hindrance::{Hindrance, hindrance};
+pub use candidates::leading::fault_beside;
 pub use candidates::local_candidates::{fit_replicas, lacks_candidate};
 pub use candidates::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
 pub use candidates::release::{cannot_load, left_behind, needs_upgrade};

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::core::detection::unknown_because;
-use crate::core::model::{Address, Facts, Role, RunId};
+use crate::core::model::{Address, Facts, RedisCluster, Role, RunId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formed {
@@ -21,6 +21,7 @@ pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, String
     let mut known: Vec<(Address, &Facts)> = Vec::new();
     for address in instances {
         match seen.get(address) {
+            Some(Ok(facts)) if facts.cluster_enabled => faults.push(format!("{address} {}", RedisCluster::NO_GROUP)),
             Some(Ok(facts)) if facts.loading => faults.push(format!("{address} is still loading its data")),
             Some(Ok(facts)) => match known.iter().find(|(_, other)| is_same_process(other, facts)) {
                 Some((other, _)) => faults.push(format!("{address} is the same instance as {other}")),

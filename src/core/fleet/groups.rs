@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::plan::{Draft, FleetPlanLine};
 use super::settings::{FileSettings, own_of, plan_group};
 use super::{FleetGroup, FleetRequest, Formed, form, instances, sentinels, splits, wanted_splits};
-use crate::core::model::{Address, Group, GroupConfig, GroupName, Mode};
+use crate::core::model::{Address, Group, GroupConfig, GroupName, Mode, RedisCluster};
 use crate::core::settings::{self, Kind, Row};
 use crate::core::state::{AppliedGroup, NewGroup, State};
 use crate::core::text::closest;
@@ -181,6 +181,21 @@ fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, 
     if !wanted.instances.is_empty() && !draft.request.is_about_settings() {
         instances::plan(draft, group, &wanted.instances, last.as_deref());
         applied.instances.clone_from(&wanted.instances);
+    }
+    // A group of an earlier version may have one. A nightly apply must not begin to fail for that.
+    let members = group.members.iter();
+    let mut nodes = members.filter(|(_, member)| {
+        member
+            .quarantine
+            .as_ref()
+            .is_some_and(|why| why.ends_with(RedisCluster::NO_GROUP))
+    });
+    if let Some((address, _)) = nodes.next() {
+        draft.plan.mind.push(format!(
+            "group {} gets no orders: {address} {}.",
+            group.name,
+            RedisCluster::NO_GROUP
+        ));
     }
     plan_settings(draft, file, group, wanted, &mut applied);
     if last.as_deref() != Some(&applied) {

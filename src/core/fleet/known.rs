@@ -81,9 +81,15 @@ impl KnownFleet {
                 pools: present.pools.clone(),
                 pool_settings: present.pool_settings.clone(),
                 groups: file.groups.clone(),
+                redis_clusters: present.redis_clusters.clone(),
             },
         };
         if applied.is_none() {
+            for (name, cluster) in &mut wanted.redis_clusters {
+                let in_file = file.redis_clusters.get(name).map(|own| own.settings.clone());
+                let present = std::mem::take(&mut cluster.settings).into();
+                cluster.settings = with_secrets_of(&in_file.unwrap_or_default().into(), present).settings;
+            }
             for (name, own) in file
                 .pool_settings
                 .iter()

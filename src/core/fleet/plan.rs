@@ -6,12 +6,13 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::redis_clusters::{self, SeenSeeds};
 use super::settings::{FileSettings, plan_pools};
 use super::{
     ALLOW_REVERT, FleetRequest, GroupSample, InstanceFacts, SeenSentinels, WantedSplit, cancelled, effects, groups,
     pools, prune, regions, sentinels, splits, wanted_splits,
 };
-use crate::core::model::{Address, Author, Facts, Group, GroupName, Mode, Revision, ValueChange};
+use crate::core::model::{Address, Author, Facts, Group, GroupName, Mode, RedisClusterName, Revision, ValueChange};
 use crate::core::planned_work::{GroupData, Newcomers};
 use crate::core::pools::{Pool, PoolConfig, PoolName};
 use crate::core::proxies::ClientLists;
@@ -46,6 +47,8 @@ pub struct Surroundings<'a> {
     pub client_lists: &'a dyn Fn(&PoolName) -> ClientLists,
     /// Sentinels among the clients of the instances that were asked for them.
     pub sentinels: &'a BTreeMap<Address, SeenSentinels>,
+    /// The seeds of Redis Clusters that are new or have changed.
+    pub seeds: &'a BTreeMap<RedisClusterName, SeenSeeds>,
     /// What is known of an instance of a group that exists.
     pub instance: &'a dyn Fn(&Group, Address) -> InstanceFacts,
 }
@@ -157,6 +160,21 @@ pub enum FleetPlanLine {
     ChangeZones,
     /// The regions differ.
     ChangeRegions,
+    AddRedisCluster {
+        name: RedisClusterName,
+        shards: usize,
+        nodes: usize,
+        spares: usize,
+        mode: Mode,
+    },
+    ChangeRedisCluster {
+        name: RedisClusterName,
+        values: Vec<ValueChange>,
+    },
+    /// A Redis Cluster is no longer watched. Its nodes go on.
+    RemoveRedisCluster {
+        name: RedisClusterName,
+    },
 }
 
 impl FleetPlanLine {
@@ -293,6 +311,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) ->
     draft.splits.extend(cancelled);
     if !request.is_about_settings() {
         pools::plan(&mut draft);
+        redis_clusters::plan(&mut draft);
         prune::plan(&mut draft);
     }
     plan_pools(&mut draft, &settings);
@@ -334,7 +353,7 @@ fn check_names(draft: &mut Draft<'_>) {
     for name in draft.request.names() {
         let has_pool = fleet.pools.keys().any(|pool| pool.as_str() == name);
         let has_group = fleet.groups.keys().any(|group| group.as_str() == name);
-        if !has_pool && !has_group {
+        if !has_pool && !has_group && !fleet.redis_clusters.contains_key(name) {
             draft.refuse(
                 "ERR",
                 &[],
@@ -440,6 +459,12 @@ fn check_revision(draft: &mut Draft<'_>) {
     changed.extend(removed.map(|(name, _)| format!("group {name}")));
     let members = draft.change.members.iter().filter(|(_, new)| new.on > revision);
     changed.extend(members.map(|(name, _)| format!("group {name}")));
+    let clusters = draft
+        .change
+        .redis_clusters
+        .iter()
+        .filter(|(_, cluster)| cluster.on > revision);
+    changed.extend(clusters.map(|(name, _)| format!("redis cluster {name}")));
     let passed_on = passed_on(draft);
     let history = draft.state.history();
     let inherited = passed_on
@@ -454,7 +479,7 @@ fn check_revision(draft: &mut Draft<'_>) {
     }
     let change = &draft.change;
     let groups = change.settings.len() + change.removed.len() + change.members.len();
-    let all = change.pools.len() + groups + passed_on.len();
+    let all = change.pools.len() + change.redis_clusters.len() + groups + passed_on.len();
     let mut lines = vec![format!(
         "not applied: {} of {all} was changed after revision {revision}, on which the plan was made",
         changed.len()

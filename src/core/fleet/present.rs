@@ -11,6 +11,11 @@ pub fn present(state: &State) -> Fleet {
         .pools()
         .map(|pool| (pool.name.clone(), pool.config.as_ref().clone()));
     let groups = state.groups().map(|group| (group.name.clone(), group_of(state, group)));
+    let clusters = state.redis_clusters().map(|cluster| {
+        let mut config = cluster.config.clone();
+        config.settings = without_secrets(config.settings.into()).settings;
+        (cluster.name.clone(), config)
+    });
     let passed_on = state.pools().filter(|pool| !pool.own.is_empty());
     let (zones, regions) = match &state.header().fleet {
         Some(file) => (file.zones.clone(), file.regions.clone()),
@@ -26,6 +31,7 @@ pub fn present(state: &State) -> Fleet {
             .map(|pool| (pool.name.clone(), without_secrets(OwnSettings::clone(&pool.own))))
             .collect(),
         groups: groups.collect(),
+        redis_clusters: clusters.collect(),
     }
 }
 

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
+use super::redis_clusters;
 use crate::core::model::{Group, GroupName};
 use crate::core::state::PoolChange;
+use crate::core::text;
 
 pub(super) fn plan(draft: &mut Draft<'_>) {
     let (state, request) = (draft.state, draft.request);
@@ -26,24 +28,32 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
         .pools()
         .filter(|pool| !fleet.pools.contains_key(&pool.name))
         .collect();
-    let count = (groups.len() + pools.len()) as u64;
+    let clusters = state.redis_clusters();
+    let clusters: Vec<_> = clusters
+        .filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name))
+        .collect();
+    let count = (groups.len() + pools.len() + clusters.len()) as u64;
     match request.prune {
         None => {
             let names = pools.iter().map(|pool| format!("pool {}", pool.name));
             let names = names.chain(groups.iter().map(|group| format!("group {}", group.name)));
-            draft.plan.unlisted = names.collect();
+            let clusters = clusters.iter().map(|cluster| format!("redis cluster {}", cluster.name));
+            draft.plan.unlisted = names.chain(clusters).collect();
         }
         Some(wanted) if wanted != count => {
-            let pools = match pools.len() {
-                0 => String::new(),
-                1 => "1 pool and ".to_owned(),
-                several => format!("{several} pools and "),
-            };
+            let others = [(pools.len(), "pool"), (clusters.len(), "Redis Cluster")].into_iter();
+            let others = others.filter(|(number, _)| *number > 0);
+            let pools: String = others
+                .map(|(number, noun)| text::count(number as u64, noun) + " and ")
+                .collect();
             let (some, all) = (groups.len(), state.group_count());
             let line = format!("--prune would remove {pools}{some} of {all} groups. If that is meant: --prune {count}");
             draft.refuse("ERR", &[], vec![line]);
         }
         Some(_) => {
+            clusters
+                .iter()
+                .for_each(|cluster| redis_clusters::remove(draft, cluster));
             for pool in pools {
                 let change = PoolChange {
                     on: pool.changed,

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
-use crate::core::model::{Address, Age, GroupName, OwnSettings, Password, Revision, Setting, is_default};
+use crate::core::model::{
+    Address, Age, GroupName, OwnSettings, Password, RedisClusterConfig, RedisClusterName, Revision, Setting, is_default,
+};
 use crate::core::pools::{PoolConfig, PoolName};
 
 /// The fleet as its file describes it. Groups that are made for servers of pools stand among the groups.
@@ -29,6 +31,8 @@ pub struct Fleet {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub pool_settings: BTreeMap<PoolName, OwnSettings>,
     pub groups: BTreeMap<GroupName, FleetGroup>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub redis_clusters: BTreeMap<RedisClusterName, RedisClusterConfig>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,10 +109,13 @@ impl Fleet {
         let own = std::iter::once(&self.defaults)
             .chain(self.pool_settings.values())
             .chain(groups);
-        own.flat_map(|own| &own.settings).filter_map(|setting| match setting {
-            Setting::AuthPass(password) | Setting::OtherAuthPass(password) => Some(password),
-            _ => None,
-        })
+        let of_clusters = self.redis_clusters.values().flat_map(|cluster| &cluster.settings);
+        own.flat_map(|own| &own.settings)
+            .chain(of_clusters)
+            .filter_map(|setting| match setting {
+                Setting::AuthPass(password) | Setting::OtherAuthPass(password) => Some(password),
+                _ => None,
+            })
     }
 }
 
@@ -143,7 +150,7 @@ impl FleetRequest {
         names.filter(move |name| is_name || *name != ONLY_SETTINGS)
     }
 
-    fn covers(&self, name: &str) -> bool {
+    pub(super) fn covers(&self, name: &str) -> bool {
         !self.is_partial() || self.names().any(|only| only == name)
     }
 }

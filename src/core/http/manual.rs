@@ -20,7 +20,11 @@ fn with_targets(body: &str) -> String {
             .strip_prefix("<tr><td><code>")
             .and_then(|rest| rest.split('<').next())
         {
-            return line.replacen("<tr>", &format!("<tr id=\"{kind}\">"), 1);
+            // A row can be about several kinds.
+            let others = line.split("</td>").next().unwrap_or_default().split("<code>").skip(2);
+            let others = others.filter_map(|rest| Some(format!("<span id=\"{}\"></span>", rest.split('<').next()?)));
+            let start = format!("<tr id=\"{kind}\"><td>{}", others.collect::<String>());
+            return line.replacen("<tr><td>", &start, 1);
         }
         let heading = line.strip_prefix("<h2>").and_then(|rest| rest.strip_suffix("</h2>"));
         match heading {

@@ -6,12 +6,17 @@ use bytes::Bytes;
 use super::{Format, HttpResponse};
 
 const PAGE: &str = include_str!("page/index.html");
-const FILES: [(&str, Format, &str); 6] = [
+const FILES: [(&str, Format, &str); 7] = [
     ("style.css", Format::Style, include_str!("page/style.css")),
     ("main.js", Format::Script, include_str!("page/main.js")),
     ("elements.js", Format::Script, include_str!("page/elements.js")),
     ("fleet.js", Format::Script, include_str!("page/fleet.js")),
     ("details.js", Format::Script, include_str!("page/details.js")),
+    (
+        "redis_clusters.js",
+        Format::Script,
+        include_str!("page/redis_clusters.js"),
+    ),
     ("words.js", Format::Script, include_str!("page/words.js")),
 ];
 

@@ -58,7 +58,7 @@ impl NodePage {
 /leader               200 on the leader
 /metrics              for Prometheus
 /v1/status            what needs attention, with pools, zones, hosts, proxies and nodes
-/v1/status/GROUP      all about one group
+/v1/status/GROUP      all about one group, or one Redis Cluster
 /v1/find/TEXT         groups with this in their name, or in the address of an instance
 /v1/hosts/HOST        the groups and instances of a host
 /v1/pools/POOL        the groups of a pool

@@ -196,6 +196,9 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
         include_str!("../status/proxies.rs"),
         include_str!("../status/recent.rs"),
         include_str!("../status/regions.rs"),
+        include_str!("../status/redis_clusters/findings.rs"),
+        include_str!("../status/redis_clusters/mod.rs"),
+        include_str!("../status/redis_clusters/places.rs"),
         include_str!("../status/redis_settings.rs"),
         include_str!("../status/standing.rs"),
         include_str!("../status/write_refusals.rs"),
@@ -205,7 +208,12 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
     let calls = ["finding(\"", "of_groups(\"", "note(\"", "kind:\""]
         .into_iter()
         .flat_map(|call| status.split(call).skip(1));
-    let in_status: Vec<&str> = calls.filter_map(|rest| rest.split('"').next()).collect();
+    let mut in_status: Vec<&str> = calls.filter_map(|rest| rest.split('"').next()).collect();
+    in_status.extend(
+        status
+            .split('"')
+            .filter(|text| text.starts_with("cluster-") && !text.contains("yes") && !text.ends_with('0')),
+    );
     assert!(in_status.len() > 20, "{in_status:?}");
     for kind in in_status {
         assert!(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::exposition::{Exposition, Kind};
 use crate::core::pools::SplitStage;
 use crate::core::proxies::{HANGS, ProxyState, SILENT_MS, SeenProxy};
-use crate::core::status::{FleetStatus, InstanceCounts, RegionRow, Sources, Survey, ZoneRow};
+use crate::core::status::{FleetStatus, Health, InstanceCounts, RedisClusterRow, RegionRow, Sources, Survey, ZoneRow};
 use crate::core::view::{LeaderView, View};
 
 /// Zones that have series of their own.
@@ -60,6 +60,39 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &Sources<'_
     zones(text, status);
     regions(text, status);
     splits(text, view);
+    redis_clusters(text, status);
+}
+
+fn redis_clusters(text: &mut Exposition, status: &FleetStatus) {
+    if status.redis_clusters.is_empty() {
+        return;
+    }
+    let mut put = |name, help, value: fn(&RedisClusterRow) -> u64| {
+        let rows = status.redis_clusters.iter().filter(|row| row.health != Health::Unknown);
+        text.gauges(
+            name,
+            help,
+            "redis_cluster",
+            rows.map(|row| (row.name.as_str(), value(row))),
+        );
+    };
+    put("cfgserver_redis_cluster_shards", "Shards of a Redis Cluster.", |row| {
+        row.shards
+    });
+    let help = "Slots of a Redis Cluster that have one owner, and that is up: 16384 when all is well.";
+    put("cfgserver_redis_cluster_slots_served", help, |row| row.slots_served);
+    put("cfgserver_redis_cluster_nodes", "Nodes of a Redis Cluster.", |row| {
+        row.nodes
+    });
+    put(
+        "cfgserver_redis_cluster_nodes_up",
+        "Those of them that answer.",
+        |row| row.nodes_up,
+    );
+    let help = "Memory that the primaries of a Redis Cluster use.";
+    put("cfgserver_redis_cluster_memory_used_bytes", help, |row| {
+        row.memory.memory_used
+    });
 }
 
 fn splits(text: &mut Exposition, view: &View<'_>) {

@@ -6,6 +6,8 @@ mod address;
 mod author;
 mod automatic;
 mod chain;
+mod cluster_answers;
+mod cluster_picture;
 mod complaints;
 mod drain;
 mod event;
@@ -30,10 +32,12 @@ mod place;
 mod planned_work;
 mod primary_wish;
 mod reads;
+mod redis_cluster;
 mod region;
 mod server_release;
 mod sighting;
 mod sightings;
+mod slots;
 mod standing;
 mod stream_history;
 #[cfg(test)]
@@ -46,6 +50,8 @@ mod write_refusal;
 pub use address::{Address, AddressError};
 pub use author::{Author, By};
 pub use automatic::Automatic;
+pub use cluster_answers::{ClusterInfo, ClusterSettings, ClusterView, Failing, NodeAnswers, NodeLine};
+pub use cluster_picture::{ClusterPicture, PictureNode, Presence, Shard};
 pub use complaints::Complaints;
 pub use drain::{Drain, DrainStage, TakenPrimary};
 pub use event::{Event, EventKind, InstanceRef};
@@ -73,12 +79,17 @@ pub use place::{Naming, Place};
 pub use planned_work::PlannedWork;
 pub use primary_wish::PrimaryWish;
 pub use reads::ReadOverride;
+pub use redis_cluster::{
+    ClusterNodeId, ClusterWork, GivenUpMove, KnownNode, KnownNodes, PromotionKind, Recovery, RedisCluster,
+    RedisClusterConfig, RedisClusterName, ReplaceAfter, Replacement, ShardMove, ShardNumber, ShardWish,
+};
 pub use region::{FailoverRegion, ReplicasListed, Takeover};
 pub use server_release::ServerRelease;
 pub use sighting::{
     Copied, Facts, LinkState, Loaded, MemorySizes, NamedReplica, ReplicaLine, Role, Sighting, Verdict, VoteKey,
 };
 pub use sightings::{Sightings, Work, sightings_of};
+pub use slots::Slots;
 pub use standing::{NODE_CHARS, OwnCluster, Side, Standing};
 pub use stream_history::StreamHistory;
 pub use time::{Age, Instant, Times, Timestamp, parse_time};

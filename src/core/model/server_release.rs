@@ -76,6 +76,16 @@ impl ServerRelease {
         self.product == Product::Valkey || self.numbers().unwrap_or_default() >= (6, 2)
     }
 
+    /// Whether a node of a Redis Cluster can be elected right after the last election of its shard.
+    pub fn elects_at_any_time(&self) -> bool {
+        self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
+    }
+
+    /// Whether the instance has `CLUSTER GETSLOTMIGRATIONS`.
+    pub fn lists_migrations(&self) -> bool {
+        self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
+    }
+
     /// Whether the instance closes the connections of its replicas when it becomes a replica.
     pub fn closes_replicas(&self) -> bool {
         self.product == Product::Redis && self.numbers().unwrap_or_default() < (7, 0)

@@ -70,6 +70,8 @@ pub struct Facts {
     pub role: Role,
     /// `role:active-replica` (KeyDB): the instance is a replica, and accepts writes like a master.
     pub takes_writes: bool,
+    /// `cluster_enabled:1`: the instance is a node of a Redis Cluster, or waits to become one.
+    pub cluster_enabled: bool,
     /// `master_replid` and `master_replid2`; `None` before Redis 4.
     pub lineage: Option<Lineage>,
     /// `second_repl_offset`: the first offset at which the second replication id does not hold any more. 0 when there is

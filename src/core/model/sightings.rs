@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::{ClusterPicture, RedisClusterName};
 use crate::core::model::{Address, Group, GroupId, Instant, Permission, Sighting};
 
 /// A part of the work for a long reply.
@@ -47,6 +48,11 @@ pub trait Sightings: Send + Sync {
     /// The users of the primary that could not log in at replicas of a group.
     fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
         BTreeMap::new()
+    }
+
+    /// Its picture of a Redis Cluster; `None` before the first one.
+    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        None
     }
 
     /// Where Sentinels listen that are not ours and watch this group, as far as they said so lately.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::MyId;
 use crate::core::model::ClusterId;
 
 /// Whether a cluster gives orders to instances.
@@ -108,6 +109,15 @@ impl Side {
             cluster: id.get(..Self::CLUSTER_CHARS).unwrap_or(id).into(),
             generation,
             acts: *standing == Standing::Acts,
+        }
+    }
+
+    /// The name of the connections on which a node watches instances: `cfgserver-<first 8 characters of the id>/<side>-probe`.
+    pub fn probe_name(&self, node: &MyId) -> String {
+        let node = node.0.get(..NODE_CHARS).unwrap_or(&node.0);
+        match self.cluster.as_ref() {
+            "" => format!("cfgserver-{node}-probe"),
+            _ => format!("cfgserver-{node}/{self}-probe"),
         }
     }
 

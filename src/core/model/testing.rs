@@ -98,6 +98,7 @@ pub(in crate::core) fn facts(run_id: &str, role: Role) -> Facts {
         release: ServerRelease::redis("7.0.15"),
         role,
         takes_writes: false,
+        cluster_enabled: false,
         lineage: Some(lineage()),
         second_offset: 0,
         primary_offset: 100,

@@ -9,10 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::instances::GroupView;
 use super::settings::{InstanceSettings, info_field};
+use super::shards::ShardCheck;
 use super::{DrainPlan, MOVES_AT_ONCE, Observed, Obstacle, ObstacleKind, Waits, waits_for_group};
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::{Hindrance, hindrance};
 use crate::core::model::{Address, Age, Group, GroupId, Instant, PlannedWork, Sighting, Times, Timestamp, Verdict};
+use crate::core::redis_clusters::ClusterScene;
 use crate::core::state::{NewDrain, State};
 use crate::core::text::span;
 
@@ -81,6 +83,7 @@ pub fn check_drain(
     for group in groups.iter().filter_map(|id| state.group(*id)) {
         check.group(group, &seen.sightings(group.id), seen.foreign_sentinel(group.id));
     }
+    check.redis_clusters(seen);
     check.plan.proxies = seen.proxies(&groups).len() as u64;
     check.plan.restarts = seen.restarting_proxies(&groups);
     let moving = |id: &GroupId| {
@@ -166,8 +169,36 @@ impl Check<'_> {
             }
         }
         for host in &self.request.hosts {
-            if self.state.groups_on(*host).is_empty() && !nodes.contains(host) {
+            let mut spares = self.state.redis_clusters().flat_map(|cluster| cluster.spares());
+            let has_shards =
+                self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
+            if self.state.groups_on(*host).is_empty() && !nodes.contains(host) && !has_shards {
                 self.note(ObstacleKind::UnknownHost, host, "no instance and no node runs there");
+            }
+        }
+    }
+
+    fn redis_clusters(&mut self, seen: &dyn Observed) {
+        let (state, hosts, times) = (self.state, &self.request.hosts, self.times);
+        for cluster in state.redis_clusters_on_any(hosts) {
+            let Some(picture) = seen.redis_cluster(&cluster.name) else {
+                self.note(ObstacleKind::NoReplica, &cluster.name, "it was not seen yet");
+                continue;
+            };
+            let check = ShardCheck {
+                scene: ClusterScene {
+                    state,
+                    cluster,
+                    picture: &picture,
+                    times,
+                },
+                hosts,
+                settings: self.settings,
+                plan: &mut self.plan,
+                found: Vec::new(),
+            };
+            for (kind, what, why) in check.run() {
+                self.note(kind, what, why);
             }
         }
     }
@@ -239,18 +270,8 @@ impl Check<'_> {
         let Some(settings) = self.settings.get(&next) else {
             return self.unread_settings(group, (next, copies), seen);
         };
-        let wanted = settings.min_replicas_to_write;
-        if wanted >= copies {
-            let left = copies - 1;
-            let why = format!("{next} has min-replicas-to-write {wanted}, and {left} would be left");
-            self.note(ObstacleKind::MinReplicas, &group.name, why);
-        }
-        if let Some(why) = self
-            .settings
-            .get(&group.primary)
-            .and_then(|primary| settings.lacks_users(primary))
-        {
-            self.note(ObstacleKind::MissingUsers, &group.name, format!("{next} {why}"));
+        for (kind, why) in settings.against_leading(self.settings.get(&group.primary), copies) {
+            self.note(kind, &group.name, format!("{next} {why}"));
         }
         let facts = |address: &Address| seen.get(address)?.facts.as_deref();
         let found = facts(&next).and_then(|its| hindrance(its, facts(&group.primary)));

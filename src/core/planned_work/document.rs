@@ -5,12 +5,14 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::balance::balance_row;
+use super::shards::{ClusterRow, cluster_rows};
 use super::split::split_rows;
 use super::{
     BalanceRow, MembersPhase, MembersRow, SplitPhase, SplitRow, UnusedRow, Waits, group_lines, members_rows,
     unused_rows,
 };
 use crate::core::model::{Age, Drain, DrainStage, PlannedWork, Timestamp, is_default};
+use crate::core::redis_clusters::Pictures;
 use crate::core::state::State;
 use crate::core::text::{count, span, until};
 
@@ -31,6 +33,9 @@ pub struct PlannedStatus {
     /// Primaries that are spread over hosts and zones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub balance: Option<BalanceRow>,
+    /// Redis Clusters in which primaries move or nodes are replaced.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub redis_clusters: Vec<ClusterRow>,
     /// Groups that become two.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub splits: Vec<SplitRow>,
@@ -95,7 +100,7 @@ impl DrainPhase {
         match drain.stage {
             DrainStage::Moving => Self::Moving,
             // A failover has used the host: it is not ready any more.
-            DrainStage::Ready { .. } if state.primaries_on(host).next().is_some() => Self::Moving,
+            DrainStage::Ready { .. } if state.has_primaries_on(host) => Self::Moving,
             DrainStage::Ready { .. } => Self::Ready,
             DrainStage::Returning => Self::Returning,
         }
@@ -170,6 +175,7 @@ impl PlannedStatus {
             others: state.header().standing.others().map(str::to_owned),
             drains: drain_rows(state),
             balance: balance_row(state),
+            redis_clusters: cluster_rows(state),
             splits: split_rows(state),
             unsure: Vec::new(),
             groups: members_rows(state),
@@ -217,6 +223,16 @@ impl PlannedStatus {
         status
     }
 
+    /// Adds what the leader sees of Redis Clusters.
+    #[must_use]
+    pub fn with_pictures(mut self, state: &State, pictures: Pictures<'_>) -> Self {
+        let rows = state
+            .redis_clusters()
+            .map(|cluster| ClusterRow::of(cluster, pictures(&cluster.name).as_deref()));
+        self.redis_clusters = rows.flatten().collect();
+        self
+    }
+
     /// The same without the figures that only grow or shrink: while it stays equal, no step is taken.
     #[must_use]
     pub fn steps(&self) -> Self {
@@ -225,7 +241,8 @@ impl PlannedStatus {
         let drains = steps.drains.iter_mut().map(|row| row as &mut dyn PlannedRow);
         let balance = steps.balance.iter_mut().map(|row| row as &mut dyn PlannedRow);
         let splits = steps.splits.iter_mut().map(|row| row as &mut dyn PlannedRow);
-        let rows = drains.chain(balance).chain(splits);
+        let clusters = steps.redis_clusters.iter_mut().map(|row| row as &mut dyn PlannedRow);
+        let rows = drains.chain(balance).chain(clusters).chain(splits);
         rows.for_each(PlannedRow::without_progress);
         for row in &mut steps.groups {
             (row.waits_ms, row.copied_bytes, row.total_bytes, row.loaded_percent) = (0, 0, 0, None);
@@ -247,6 +264,7 @@ impl PlannedStatus {
         let balance = self.balance.iter().map(|row| row as &dyn PlannedRow);
         drains
             .chain(balance)
+            .chain(self.redis_clusters.iter().map(|row| row as &dyn PlannedRow))
             .chain(self.splits.iter().map(|row| row as &dyn PlannedRow))
     }
 
@@ -281,16 +299,24 @@ fn waiting_lines((waits, waits_ms): (&[String], Age)) -> impl Iterator<Item = St
 pub(super) fn drain_rows(state: &State) -> Vec<DrainRow> {
     let rows = state.drains().map(|(host, drain)| {
         let phase = DrainPhase::of(state, *host, drain);
+        let taken = drain.primaries.len() + state.shards_taken_from(*host);
         let left = match phase {
-            DrainPhase::Moving | DrainPhase::Ready => state.primaries_on(*host).count(),
-            DrainPhase::Returning => drain.primaries.len(),
+            DrainPhase::Moving | DrainPhase::Ready => {
+                state.primaries_on(*host).count() + state.shard_primaries_on(*host)
+            }
+            DrainPhase::Returning => taken,
         };
         DrainRow {
             host: host.to_string(),
             phase,
             until_ms: drain.until,
             reason: drain.reason.to_string(),
-            primaries: drain.primaries.len() as u64,
+            primaries: (taken
+                + if drain.is_in_force() {
+                    state.shard_primaries_on(*host)
+                } else {
+                    0
+                }) as u64,
             left: left as u64,
             ..DrainRow::default()
         }

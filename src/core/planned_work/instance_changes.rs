@@ -17,7 +17,7 @@ use crate::core::model::{
 };
 use crate::core::state::State;
 
-pub use access::{Access, Admission};
+pub use access::{Access, Admission, Joined};
 pub use check::{GroupData, NewcomerInfo, Newcomers, Objections, check_members};
 pub use orders::StaleReads;
 pub use rows::{MembersPhase, MembersRow, UnusedRow};

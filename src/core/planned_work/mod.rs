@@ -17,6 +17,7 @@ mod placement;
 mod plan;
 mod regions;
 mod settings;
+mod shards;
 mod split;
 mod waits;
 mod watch;
@@ -24,20 +25,22 @@ mod wishes;
 
 use serde::{Deserialize, Serialize};
 
-pub use balance::{BalancePlan, BalanceRequest, BalanceRow, check_balance};
+pub use balance::{BalancePlan, BalanceRequest, BalanceRow, check_balance, spread_shards};
 pub use check::{DrainRequest, check_drain};
 pub use document::{DrainPhase, DrainRow, HELD_MS, PlannedRow, PlannedStatus, paused};
 pub use instance_changes::{
-    Access, Admission, GroupData, MemberWish, MembersPhase, MembersRequest, MembersRow, NewcomerInfo, Newcomers,
-    Objections, StaleReads, UnusedRow, Visit, VisitOrder, check_members, is_former_primary, may_order,
+    Access, Admission, GroupData, Joined, MemberWish, MembersPhase, MembersRequest, MembersRow, NewcomerInfo,
+    Newcomers, Objections, StaleReads, UnusedRow, Visit, VisitOrder, check_members, is_former_primary, may_order,
 };
 pub use plan::{DrainPlan, Obstacle, ObstacleKind};
 pub use regions::{Staying, SwitchPlan, SwitchRequest, TakeoverPlan, TakeoverRequest, check_switch, check_takeover};
 pub use settings::{InstanceSettings, setting_value};
+pub use shards::ClusterRow;
 pub use split::{CleanOrder, Cleaned, KeyFate, ScanPlace, SplitPhase, SplitRow, key_fate, may_delete};
 pub use waits::{Waits, waits, waits_for_group};
 pub use watch::{MOVES_AT_ONCE, Observed, PlannedStep, PlannedWatch};
 
+use crate::core::redis_clusters::{ClusterRequest, MissingReport};
 use document::drain_rows;
 use instance_changes::{group_lines, members_rows, unused_rows};
 
@@ -53,6 +56,10 @@ pub enum PlannedRequest {
     RegionTakeover(TakeoverRequest),
     /// `CFG REPLICA ADD` and `REMOVE`
     Members(MembersRequest),
+    /// `CFG REDIS-CLUSTER`
+    RedisCluster(ClusterRequest),
+    /// The primaries of Redis Clusters that a node misses: changes nothing that is replicated.
+    Missing(MissingReport),
     /// `CFG CHANGES`: changes nothing; the leader knows what the next step waits for.
     Status,
 }
@@ -65,7 +72,8 @@ impl PlannedRequest {
             Self::Balance(request) => &request.reason,
             Self::RegionSwitch(request) => &request.reason,
             Self::RegionTakeover(request) => &request.reason,
-            Self::Members(_) | Self::Status => "",
+            Self::RedisCluster(request) => &request.reason,
+            Self::Members(_) | Self::Missing(_) | Self::Status => "",
         }
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::DrainRequest;
-use crate::core::model::Age;
+use crate::core::model::{Age, is_default};
 use crate::core::text::{amount, count, count_that, have, span};
 
 /// How many rows an obstacle shows.
@@ -26,6 +26,12 @@ pub struct DrainPlan {
     pub moves_at_once: u64,
     /// Groups that have a single copy while the hosts are away.
     pub one_copy: u64,
+    /// How many of the moves are those of shards of Redis Clusters.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shard_moves: u64,
+    /// Shards that have a single copy while the hosts are away.
+    #[serde(skip_serializing_if = "is_default")]
+    pub one_copy_shards: u64,
     /// Proxies that use the groups.
     pub proxies: u64,
     /// How many of them restart for a new primary.
@@ -57,6 +63,8 @@ pub enum ObstacleKind {
     UnknownHost,
     /// The nodes of cfgserver would lose their majority.
     Majority,
+    /// A Redis Cluster would lose the majority of its primaries.
+    ShardMajority,
     /// No instance elsewhere has the data and could be the primary.
     NoReplica,
     /// The group is left to others, or has other troubles.
@@ -81,7 +89,7 @@ impl ObstacleKind {
     /// Whether the operator accepts it.
     pub(super) fn is_accepted(self, request: &DrainRequest) -> bool {
         match self {
-            Self::NoReplica | Self::LeftAlone => request.partly,
+            Self::ShardMajority | Self::NoReplica | Self::LeftAlone => request.partly,
             Self::OldRedis => request.write_loss,
             Self::FullCopies => request.full_copies,
             Self::PlannedWork
@@ -126,6 +134,7 @@ impl DrainPlan {
             ObstacleKind::PlannedWork => "planned work is off or paused.".to_owned(),
             ObstacleKind::UnknownHost => "the cluster does not know it.".to_owned(),
             ObstacleKind::Majority => "the nodes of cfgserver would lose their majority.".to_owned(),
+            ObstacleKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
             ObstacleKind::NoReplica if self.primaries >= number => {
                 let verb = if number == 1 { "has" } else { "have" };
                 let all = count(self.primaries, "primary");
@@ -148,7 +157,7 @@ impl DrainPlan {
     fn way_out(&self, kind: ObstacleKind) -> Option<String> {
         let text = match kind {
             ObstacleKind::PlannedWork => "To let it go on: cfgserver changes resume",
-            ObstacleKind::UnknownHost => return None,
+            ObstacleKind::UnknownHost | ObstacleKind::ShardMajority => return None,
             ObstacleKind::Majority => {
                 "Without a majority nothing fails over anywhere. Wait until the other host is back, or add a node elsewhere \
                  first (CFG NODE ADD)."
@@ -189,7 +198,7 @@ impl DrainPlan {
             some => format!("{hosts}: {instances}, {some} of them primaries"),
         }];
         if self.moves > 0 {
-            let steps = self.moves.div_ceil(self.moves_at_once.max(1));
+            let steps = (self.moves - self.shard_moves).div_ceil(self.moves_at_once.max(1));
             let proxies = match self.proxies {
                 0 => String::new(),
                 some => {
@@ -197,8 +206,9 @@ impl DrainPlan {
                     format!("; {} in {steps}{}", proxies_follow(some), by_restarts(self.restarts))
                 }
             };
+            let shards = in_redis_clusters(self.shard_moves);
             lines.push(format!(
-                "  {} to move, {} at a time, clients wait up to 0.1 s each{proxies}",
+                "  {} to move, {} at a time, clients wait up to 0.1 s each{proxies}{shards}",
                 count(self.moves, "primary"),
                 self.moves_at_once
             ));
@@ -207,6 +217,12 @@ impl DrainPlan {
             0 => {}
             1 => lines.push("  1 group has one copy until the host is back".to_owned()),
             some => lines.push(format!("  {} one copy until the host is back", have(some, "group"))),
+        }
+        if self.one_copy_shards > 0 {
+            lines.push(format!(
+                "  {} one copy until the host is back",
+                have(self.one_copy_shards, "shard")
+            ));
         }
         if let Some(ms) = self.backlog_ms {
             let size = amount(self.data_bytes).map_or_else(String::new, |size| format!(" ({size})"));
@@ -218,6 +234,14 @@ impl DrainPlan {
         lines
     }
 }
+/// How many of the moves are those of shards, as the end of a sentence.
+pub(super) fn in_redis_clusters(moves: u64) -> String {
+    match moves {
+        0 => String::new(),
+        some => format!("; {some} of them in Redis Clusters, in each one after the other"),
+    }
+}
+
 /// `2 proxies follow`
 pub(super) fn proxies_follow(proxies: u64) -> String {
     count_that(proxies, "proxy", ["follows", "follow"])

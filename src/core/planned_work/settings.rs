@@ -1,5 +1,6 @@
 //! The settings of a Redis instance that decide what a reboot costs.
 
+use super::plan::ObstacleKind;
 use crate::core::model::{Instant, Logins};
 use crate::core::resp::Reply;
 
@@ -24,7 +25,7 @@ pub struct InstanceSettings {
 
 impl InstanceSettings {
     /// Which users of a primary could not log in here, and whether everybody could, as far as the nodes may read that.
-    pub(super) fn lacks_users(&self, primary: &Self) -> Option<String> {
+    pub fn lacks_users(&self, primary: &Self) -> Option<String> {
         let (own, wanted) = self.logins.as_ref().zip(primary.logins.as_ref())?;
         let is_open = own.let_everybody_in() && !wanted.let_everybody_in();
         let users = own
@@ -36,6 +37,19 @@ impl InstanceSettings {
             .then(|| format!("lacks users of the primary, or knows them by other passwords: {users}"));
         let faults: Vec<String> = open.into_iter().chain(lacks).collect();
         (!faults.is_empty()).then(|| faults.join("; "))
+    }
+
+    /// Why the instance would refuse writes or clients as the primary of so many copies, itself included.
+    pub(super) fn against_leading(&self, primary: Option<&Self>, copies: u64) -> Vec<(ObstacleKind, String)> {
+        let (wanted, left) = (self.min_replicas_to_write, copies.saturating_sub(1));
+        let too_few =
+            (wanted >= copies).then(|| format!("has min-replicas-to-write {wanted}, and {left} would be left"));
+        let too_few = too_few.map(|why| (ObstacleKind::MinReplicas, why));
+        let users = primary.and_then(|primary| self.lacks_users(primary));
+        too_few
+            .into_iter()
+            .chain(users.map(|why| (ObstacleKind::MissingUsers, why)))
+            .collect()
     }
 
     /// The settings that are read, by names that every version knows.

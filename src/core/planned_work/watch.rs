@@ -24,9 +24,11 @@ use super::{BalanceRow, CleanOrder, DrainRow, PlannedStatus, Visit, Waits, drain
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::needs_upgrade;
 use crate::core::model::{
-    Address, Age, Drain, DrainStage, Group, GroupId, Instant, Member, Revision, Sighting, TakenPrimary, Times,
+    Address, Age, ClusterPicture, Drain, DrainStage, Group, GroupId, Instant, Member, RedisClusterName, Revision,
+    Sighting, TakenPrimary, Times,
 };
 use crate::core::pools::PoolName;
+use crate::core::redis_clusters::HostShards;
 use crate::core::ring::CharSign;
 use crate::core::state::{Command, PlannedWorkChange, State};
 
@@ -62,6 +64,11 @@ pub trait Observed {
     fn chars(&self, _pool: &PoolName, _ignored: &BTreeSet<String>) -> Option<CharSign> {
         None
     }
+    /// The last picture of a Redis Cluster.
+    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        None
+    }
+
     /// A Sentinel of others that watches a group.
     fn foreign_sentinel(&self, _group: GroupId) -> Option<Address> {
         None
@@ -176,6 +183,7 @@ impl PlannedWatch {
             others: None,
             drains: self.rows.clone(),
             balance: self.balance.clone(),
+            redis_clusters: Vec::new(),
             splits: self.splitting.rows.clone(),
             unsure: Vec::new(),
             groups: self.outsiders.rows.clone(),
@@ -215,14 +223,15 @@ impl PlannedWatch {
         let mut rows = drain_rows(state);
         let mut is_idle = true;
         for (row, (host, drain)) in rows.iter_mut().zip(state.drains()) {
-            let (reasons, left) = self.look_at_host(&mut fleet, *host, drain);
+            let shards = HostShards::of(state, &|name| seen.redis_cluster(name), *host, drain);
+            let (reasons, left) = self.look_at_host(&mut fleet, (*host, drain), &shards);
             is_idle &= matches!(drain.stage, DrainStage::Ready { .. }) && left == 0;
             let since = self.reached.since(*host, (drain.version, left), now);
             row.waits = reasons.lines();
             row.waits_ms = if row.waits.is_empty() { 0 } else { now.since(since) };
             let pauses = drain.primaries.keys().filter_map(|id| self.pauses.get(id));
             row.longest_pause_ms = pauses.max().copied().unwrap_or(0);
-            row.down = fleet.is_down(*host);
+            row.down = fleet.is_down(*host, &shards);
         }
         self.rows = rows;
         is_idle &= self.look_at_members(&mut fleet);
@@ -235,7 +244,12 @@ impl PlannedWatch {
     }
 
     /// Adds the next steps of one host; returns what it waits for, and how many primaries are left to move.
-    fn look_at_host(&mut self, fleet: &mut Fleet<'_>, host: IpAddr, drain: &Drain) -> (Reasons, u64) {
+    fn look_at_host(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        (host, drain): (IpAddr, &Drain),
+        shards: &HostShards,
+    ) -> (Reasons, u64) {
         let groups = fleet.state.groups_of_drain(host, drain);
         let mut reasons = fleet.lagging_proxies(&groups, &drain.ignored_proxies);
         let proxies_follow = reasons.is_empty() && fleet.now.since(self.since) >= PROXIES_KNOWN_MS;
@@ -256,17 +270,20 @@ impl PlannedWatch {
                 left += 1;
             }
             if left == 0 {
-                self.look_at_instances(fleet, (host, drain), proxies_follow, &mut reasons);
+                self.look_at_instances(fleet, (host, drain), (proxies_follow, shards), &mut reasons);
             }
             left
         } else {
-            self.give_back(fleet, host, drain, &mut reasons);
+            self.give_back(fleet, (host, drain), shards, &mut reasons);
             drain.primaries.len()
         };
         if !may_move {
             fleet.room = room;
         }
-        (reasons, left as u64)
+        if shards.left > 0 || !matches!(drain.stage, DrainStage::Ready { .. }) {
+            shards.waits.iter().for_each(|(what, why)| reasons.add(what, why));
+        }
+        (reasons, left as u64 + shards.left)
     }
 
     /// Whether the nodes have sent this leader the proxies that they know.
@@ -305,10 +322,14 @@ impl PlannedWatch {
         &mut self,
         fleet: &mut Fleet<'_>,
         (host, drain): (IpAddr, &Drain),
-        proxies_follow: bool,
+        (proxies_follow, shards): (bool, &HostShards),
         reasons: &mut Reasons,
     ) {
-        let (mut is_ready, mut is_back, mut instances) = (proxies_follow, true, 0_usize);
+        let (mut is_ready, mut is_back, mut instances) = (
+            proxies_follow && shards.waits.is_empty(),
+            shards.back == shards.nodes,
+            shards.nodes,
+        );
         let (state, groups) = (fleet.state, fleet.state.groups_on(host));
         for group in groups.into_iter().filter_map(|id| state.group(id)) {
             let seen = fleet.seen.sightings(group.id);
@@ -353,7 +374,13 @@ impl PlannedWatch {
     }
 
     /// The drain is over: its primaries move back.
-    fn give_back(&mut self, fleet: &mut Fleet<'_>, host: IpAddr, drain: &Drain, reasons: &mut Reasons) {
+    fn give_back(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        (host, drain): (IpAddr, &Drain),
+        shards: &HostShards,
+        reasons: &mut Reasons,
+    ) {
         let state = fleet.state;
         let mut kept: BTreeMap<GroupId, Arc<str>> = BTreeMap::new();
         for (id, taken) in &drain.primaries {
@@ -392,7 +419,7 @@ impl PlannedWatch {
                 PlannedWorkChange::KeepPrimaries { host, groups: kept },
             );
         }
-        let mut is_in_sync = true;
+        let mut is_in_sync = shards.waits.is_empty();
         for group in state.groups_on(host).into_iter().filter_map(|id| state.group(id)) {
             let seen = fleet.seen.sightings(group.id);
             for (address, _) in own_on(group, host) {

@@ -31,6 +31,7 @@ pub const INVALID_HOST: &str = "ERR Invalid IP address or hostname specified";
 pub const INVALID_PORT_NUMBER: &str = "ERR Invalid port number.";
 /// MONITOR: the name is taken.
 pub const DUPLICATE_MASTER: &str = "ERR Duplicate master name.";
+pub const NO_SUCH_REDIS_CLUSTER: &str = "ERR No such Redis Cluster with that name";
 /// SET: scripts are never configured over the wire.
 pub const SCRIPTS_DENIED: &str = "ERR Reconfiguration of scripts path is denied for security reasons. Check the \
                                   deny-scripts-reconfig configuration directive in your Sentinel configuration";

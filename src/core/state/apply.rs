@@ -3,11 +3,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::redis_clusters;
 use crate::core::access::{User, UserName};
 use crate::core::defects::{self, Mutation};
 use crate::core::model::{
     Address, By, Drain, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName, InstanceRef,
-    Membership, Monitored, Revision, Timestamp,
+    Membership, Monitored, RedisClusterName, Revision, Timestamp,
 };
 use crate::core::pools::{Pool, PoolName};
 use crate::core::state::diff::pool_news;
@@ -193,6 +194,7 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
         Command::SetReadable { pools } => reads::set(change, pools),
         Command::OverrideReads { name, address, reads } => reads::override_reads(change, name, *address, reads)?,
         Command::Planned { change: wanted } => planned::apply(change, wanted)?,
+        Command::RedisCluster { name, change: wanted } => redis_clusters::apply(change, name, wanted)?,
         Command::RollOut(news) => rollout::report(change, news)?,
         Command::Nodes { nodes } => groups::nodes(change, nodes),
         Command::Found { cluster, level } => groups::found(change, cluster, *level),
@@ -398,6 +400,11 @@ impl<'a> Change<'a> {
         self.touched.drains.insert(host);
         self.changed = true;
         self.state.take_drain(host);
+    }
+
+    pub(super) fn mark_redis_cluster(&mut self, name: &RedisClusterName) {
+        self.touched.redis_clusters.insert(name.clone());
+        self.changed = true;
     }
 
     /// Notes what `apply` set of a group.

@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::redis_clusters::{REDIS_CLUSTERS_LEVEL, RedisClusterChange};
 use crate::core::access::{Rule, UserName};
 use crate::core::model::{
     Address, Age, By, ClusterId, Epoch, Facts, FailoverKind, Fault, Fork, GroupId, GroupName, HostName, Lineage,
-    LostWrites, Member, Node, NodeId, ReadOverride, ReconfStep, Revision, RunId, Setting, Standing, Times, Timestamp,
-    Twin, is_default,
+    LostWrites, Member, Node, NodeId, ReadOverride, ReconfStep, RedisClusterName, Revision, RunId, Setting, Standing,
+    Times, Timestamp, Twin, is_default,
 };
 use crate::core::pools::PoolName;
 use crate::core::settings;
@@ -85,6 +86,7 @@ impl Entry {
 /// | 5 | [`PoolConfig::clients`](crate::core::pools::PoolConfig::clients) |
 /// | 5 | [`Group::histories`](crate::core::model::Group::histories); lost writes of two instances beside one switch; primaries in [`Group::given_up`](crate::core::model::Group::given_up); [`Entry::date`] |
 /// | 5 | [`PoolConfig::requests_per_second`](crate::core::pools::PoolConfig::requests_per_second) |
+/// | 5 | [`Command::RedisCluster`] |
 pub const LEVEL: u32 = 5;
 /// From this level on nodes keep where a switch has left the history of the former primary, and what was lost.
 pub const FORKS_LEVEL: u32 = 4;
@@ -333,6 +335,11 @@ pub enum Command {
     },
     /// Planned work begins, goes on, waits or ends.
     Planned { change: PlannedWorkChange },
+    /// What the leader has seen of a Redis Cluster, or its work.
+    RedisCluster {
+        name: RedisClusterName,
+        change: RedisClusterChange,
+    },
     /// How far the roll-out of Redis settings is.
     RollOut(RolloutNews),
     /// Every node understands the commands up to this level.
@@ -382,6 +389,7 @@ impl Command {
             Self::LoseWrites { .. } => FORKS_LEVEL,
             Self::Bridge { .. } | Self::Keep { .. } => REGIONS_LEVEL,
             Self::OpenSplit { .. } | Self::CompleteSplit { .. } => SPLITS_LEVEL,
+            Self::RedisCluster { .. } => REDIS_CLUSTERS_LEVEL,
             Self::ApplyFleet { change } => change.level(),
             Self::Planned { change } => change.level(),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::model::{Address, By, GroupName, OwnSettings, Revision, RunId, Setting, Timestamp};
+use super::redis_clusters::{self, AppliedRedisCluster, REDIS_CLUSTERS_LEVEL};
+use crate::core::model::{Address, By, GroupName, OwnSettings, RedisClusterName, Revision, RunId, Setting, Timestamp};
 use crate::core::pools::{Pool, PoolConfig, PoolName, Split};
 use crate::core::settings;
 use crate::core::state::apply::Change;
@@ -41,6 +42,9 @@ pub struct FleetChange {
     /// Groups that are to have other instances.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub members: BTreeMap<GroupName, NewMembers>,
+    /// New, changed and removed Redis Clusters.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub redis_clusters: BTreeMap<RedisClusterName, AppliedRedisCluster>,
     /// What the file says besides pools and groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<AppliedFile>,
@@ -63,6 +67,7 @@ impl FleetChange {
         let splits = !self.splits.is_empty() || configs().any(|config| !config.parts.is_empty());
         let regions = self.file.as_ref().is_some_and(|file| !file.regions.is_empty());
         let least = match (limits, splits, regions) {
+            _ if !self.redis_clusters.is_empty() => REDIS_CLUSTERS_LEVEL,
             (true, ..) => POOL_LIMITS_LEVEL,
             (_, true, _) => SPLITS_LEVEL,
             (.., true) => REGIONS_LEVEL,
@@ -176,6 +181,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
         removed,
         applied,
         members: wanted_members,
+        redis_clusters: clusters,
         file,
         rollout,
     } = wanted;
@@ -211,6 +217,9 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
             .cloned()
             .ok_or(Rejection::Moved)?;
         members::want(change, &group, new)?;
+    }
+    for (name, wanted) in clusters {
+        redis_clusters::configure(change, name, wanted)?;
     }
     for name in pools.keys() {
         splits::end_unwanted(change, name)?;

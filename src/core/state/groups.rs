@@ -137,6 +137,15 @@ pub(super) fn create(
     if let Some(other) = members.keys().find_map(|address| change.state.group_at(*address)) {
         return Err(Rejection::AddressTaken(other.name.clone()));
     }
+    if change.state.redis_cluster(name.as_str()).is_some() {
+        return Err(Rejection::DuplicateName);
+    }
+    if let Some(node) = members
+        .keys()
+        .find(|address| change.state.redis_cluster_at(**address).is_some())
+    {
+        return Err(Rejection::ClusterNode(*node));
+    }
     let outside = members.keys().find_map(|address| change.state.outsider(*address));
     if let Some(other) = outside.and_then(|id| change.state.group(id)) {
         return Err(Rejection::Outsider(other.name.clone()));

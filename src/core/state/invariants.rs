@@ -17,6 +17,7 @@ pub fn check(state: &State, touched: &Touched) -> Result<(), String> {
         applied,
         drains,
         memberships,
+        redis_clusters,
         history,
         rollout,
     } = touched;
@@ -42,6 +43,12 @@ pub fn check(state: &State, touched: &Touched) -> Result<(), String> {
         return Err("a drain was changed after the last revision".to_owned());
     }
     memberships.iter().try_for_each(|id| check_membership(state, *id))?;
+    let mut changed = redis_clusters
+        .iter()
+        .filter_map(|name| state.redis_cluster(name.as_str()));
+    if changed.any(|cluster| cluster.version > state.revision() || cluster.changed > cluster.version) {
+        return Err("the versions of a Redis Cluster are out of order".to_owned());
+    }
     if history.last().is_some_and(|last| *last > state.revision()) {
         return Err("the history is ahead of the revision".to_owned());
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::UserName;
-use crate::core::model::{Event, GroupId, GroupName, Revision};
+use crate::core::model::{Address, Event, GroupId, GroupName, RedisCluster, RedisClusterName, Revision};
 use crate::core::pools::PoolName;
 
 /// What `apply` did.
@@ -54,6 +54,9 @@ pub enum Rejection {
         "an instance joins or has left group '{0}' by plan: CFG CHANGES shows it, CFG REPLICA FORGET gives it free"
     )]
     Outsider(GroupName),
+    /// An instance of a new group is a node of a Redis Cluster.
+    #[error("{0} {why}", why = RedisCluster::NO_GROUP)]
+    ClusterNode(Address),
     /// The group changed since the command was planned.
     #[error("the group moved on")]
     Moved,
@@ -91,6 +94,7 @@ pub struct Touched {
     pub drains: BTreeSet<IpAddr>,
     /// Groups whose instances join or leave by plan.
     pub memberships: BTreeSet<GroupId>,
+    pub redis_clusters: BTreeSet<RedisClusterName>,
     /// Records of the history that were written or removed.
     pub history: BTreeSet<Revision>,
     pub rollout: bool,
@@ -107,6 +111,7 @@ impl Touched {
             applied,
             drains,
             memberships,
+            redis_clusters,
             history,
             rollout,
         } = later;
@@ -116,6 +121,7 @@ impl Touched {
         self.applied.extend(applied);
         self.drains.extend(drains);
         self.memberships.extend(memberships);
+        self.redis_clusters.extend(redis_clusters);
         self.history.extend(history);
         self.rollout |= rollout;
     }

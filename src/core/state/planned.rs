@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::redis_clusters::{self, REDIS_CLUSTERS_LEVEL, ShardWishes};
 use crate::core::defects::{self, Mutation};
 use crate::core::model::{
     Address, Drain, DrainStage, Group, GroupId, GroupName, PlannedWork, PrimaryWish, Revision, TakenPrimary, Takeover,
@@ -54,6 +55,11 @@ pub enum PlannedWorkChange {
     Wish {
         groups: BTreeMap<GroupId, Option<PrimaryWish>>,
     },
+    /// The same for groups and for shards of Redis Clusters.
+    WishWithShards {
+        groups: BTreeMap<GroupId, Option<PrimaryWish>>,
+        shards: ShardWishes,
+    },
     /// A region is lost, and another one takes its groups over.
     TakeOver {
         lost: String,
@@ -80,6 +86,7 @@ impl PlannedWorkChange {
     pub(super) fn level(&self) -> u32 {
         match self {
             Self::Wish { .. } => WISHES,
+            Self::WishWithShards { .. } => REDIS_CLUSTERS_LEVEL,
             Self::TakeOver { .. } => REGIONS_LEVEL,
             Self::Split { .. } => splits::SPLITS_LEVEL,
             Self::Members { change, .. } => change.level(),
@@ -89,6 +96,14 @@ impl PlannedWorkChange {
             | Self::EndDrain { .. }
             | Self::KeepPrimaries { .. }
             | Self::ForgetDrain { .. } => 3,
+        }
+    }
+
+    /// The wishes of a balance, in the form that most versions know.
+    pub fn wishes(groups: BTreeMap<GroupId, Option<PrimaryWish>>, shards: ShardWishes) -> Self {
+        match shards.is_empty() {
+            true => Self::Wish { groups },
+            false => Self::WishWithShards { groups, shards },
         }
     }
 
@@ -139,7 +154,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
         PlannedWorkChange::Drain(new) => begin(change, new)?,
         PlannedWorkChange::HostReady { host, on } => {
             let mut drain = drain(change, *host, Some(*on))?;
-            if drain.stage != DrainStage::Moving || change.state.primaries_on(*host).next().is_some() {
+            if drain.stage != DrainStage::Moving || change.state.has_primaries_on(*host) {
                 return Err(Rejection::Moved);
             }
             let groups = change.state.groups_on(*host);
@@ -148,10 +163,14 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
                 let members = group.members.iter();
                 members.filter(|(address, _)| group.is_on(**address, |ip| ip == *host))
             });
+            let members = members.map(|(address, member)| (*address, member.run_id.clone()));
+            let nodes = change
+                .state
+                .redis_clusters()
+                .flat_map(|cluster| cluster.nodes_on(*host));
+            let nodes = nodes.map(|(_, node)| (node.address, node.run_id.clone()));
             drain.stage = DrainStage::Ready {
-                processes: members
-                    .map(|(address, member)| (*address, member.run_id.clone()))
-                    .collect(),
+                processes: members.chain(nodes).collect(),
             };
             change.put_drain(*host, drain);
         }
@@ -180,6 +199,12 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
             change.put_drain(*host, drain);
         }
         PlannedWorkChange::Wish { groups } => wish(change, groups)?,
+        PlannedWorkChange::WishWithShards { groups, shards } => {
+            if !groups.is_empty() {
+                wish(change, groups)?;
+            }
+            redis_clusters::wish(change, shards);
+        }
         PlannedWorkChange::TakeOver { lost, takeover } => {
             let now = change.now();
             let takeovers = &mut change.state.header_mut().takeovers;
@@ -198,6 +223,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Resu
         PlannedWorkChange::ForgetDrain { host, on } => {
             drain(change, *host, *on)?;
             change.take_drain(*host);
+            redis_clusters::forget_drain(change, *host);
         }
     }
     Ok(())
@@ -242,6 +268,9 @@ fn drain(change: &Change<'_>, host: IpAddr, on: Option<Revision>) -> Result<Drai
 fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
     let is_away = |host: IpAddr| new.hosts.contains(&host) || change.state.is_drained(host);
     if new.hosts.is_empty() || !change.state.keeps_majority(is_away) {
+        return Err(Rejection::Moved);
+    }
+    if !new.partly && !redis_clusters::keeps_copies(change, |host| new.hosts.contains(&host), is_away) {
         return Err(Rejection::Moved);
     }
     for id in new.hosts.iter().flat_map(|host| change.state.groups_on(*host)) {

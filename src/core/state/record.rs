@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::UserName;
-use crate::core::model::{GroupId, Revision};
+use crate::core::model::{GroupId, RedisClusterName, Revision};
 use crate::core::pools::PoolName;
 
 /// Values within values: what is replicated has a handful of levels.
@@ -37,6 +37,8 @@ pub(super) enum RecordKey {
     Drain(IpAddr),
     /// `m` and eight big-endian bytes.
     Membership(GroupId),
+    /// `c` and the name.
+    RedisCluster(RedisClusterName),
     /// `y` and eight big-endian bytes.
     History(Revision),
     /// `r`
@@ -55,6 +57,7 @@ impl RecordKey {
             Self::Drain(IpAddr::V4(host)) => [b"d".as_slice(), &host.octets()].concat(),
             Self::Drain(IpAddr::V6(host)) => [b"d".as_slice(), &host.octets()].concat(),
             Self::History(revision) => [b"y".as_slice(), &revision.to_be_bytes()].concat(),
+            Self::RedisCluster(name) => [b"c", name.as_str().as_bytes()].concat(),
             Self::Rollout => b"r".to_vec(),
         }
     }
@@ -67,6 +70,7 @@ impl RecordKey {
             b"r" => Some(Self::Rollout),
             [b'g', id @ ..] => group(id).map(Self::Group),
             [b'p', name @ ..] => PoolName::new(name).ok().map(Self::Pool),
+            [b'c', name @ ..] => RedisClusterName::new(name).ok().map(Self::RedisCluster),
             [b'a', id @ ..] => group(id).map(Self::Applied),
             [b'm', id @ ..] => group(id).map(Self::Membership),
             [b'd', host @ ..] => address(host).map(Self::Drain),

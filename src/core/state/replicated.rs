@@ -4,6 +4,7 @@ mod drains;
 mod identifiers;
 mod memberships;
 mod pools;
+mod redis_clusters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -18,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::access::{User, Users};
 use crate::core::model::{
-    Address, ClusterId, Drain, Group, GroupId, GroupName, Membership, Node, NodeId, PlannedWork, Revision, RunId,
-    Standing, Takeover, Times, Timestamp, is_default,
+    Address, ClusterId, Drain, Group, GroupId, GroupName, Membership, Node, NodeId, PlannedWork, RedisCluster,
+    RedisClusterName, Revision, RunId, Standing, Takeover, Times, Timestamp, is_default,
 };
 use crate::core::pools::{Pool, PoolName};
 use crate::core::state::record::{RecordKey, decode, encode};
@@ -47,6 +48,7 @@ pub struct State {
     memberships: OrdMap<GroupId, Arc<Membership>>,
     // An index, derived from `memberships`.
     outsiders: OrdMap<Address, GroupId>,
+    redis_clusters: OrdMap<RedisClusterName, Arc<RedisCluster>>,
     history: History,
     /// The last roll-out of Redis settings.
     rollout: Option<Arc<Rollout>>,
@@ -282,6 +284,7 @@ impl State {
             applied,
             drains,
             memberships,
+            redis_clusters,
             history,
             rollout,
         } = touched;
@@ -292,6 +295,7 @@ impl State {
         keys.extend(applied.iter().copied().map(RecordKey::Applied));
         keys.extend(drains.iter().copied().map(RecordKey::Drain));
         keys.extend(memberships.iter().copied().map(RecordKey::Membership));
+        keys.extend(redis_clusters.iter().cloned().map(RecordKey::RedisCluster));
         keys.extend(history.iter().copied().map(RecordKey::History));
         keys.extend(rollout.then_some(RecordKey::Rollout));
         keys.iter().map(|key| self.record(key)).collect()
@@ -320,6 +324,7 @@ impl State {
             drains,
             memberships,
             outsiders: _,
+            redis_clusters,
             history,
             rollout,
             pools_of: _,
@@ -338,6 +343,7 @@ impl State {
             applied: applied.keys().copied().collect(),
             drains: drains.keys().copied().collect(),
             memberships: memberships.keys().copied().collect(),
+            redis_clusters: redis_clusters.keys().cloned().collect(),
             history: history.revisions().collect(),
             rollout: rollout.is_some(),
         }
@@ -352,6 +358,7 @@ impl State {
             RecordKey::Applied(id) => self.applied.get(id).map(|applied| encode(applied.as_ref())),
             RecordKey::Drain(host) => self.drains.get(host).map(|drain| encode(drain.as_ref())),
             RecordKey::Membership(id) => self.memberships.get(id).map(|known| encode(known.as_ref())),
+            RecordKey::RedisCluster(name) => self.redis_clusters.get(name).map(|cluster| encode(cluster.as_ref())),
             RecordKey::History(revision) => self.history.get(*revision).map(|record| encode(record.as_ref())),
             RecordKey::Rollout => self.rollout.as_ref().map(|rollout| encode(rollout.as_ref())),
         };
@@ -398,6 +405,14 @@ impl State {
                 Some(RecordKey::Applied(id)) => state.put_applied(id, Arc::new(decode(&key, &value)?)),
                 Some(RecordKey::Drain(host)) => state.put_drain(host, decode(&key, &value)?),
                 Some(RecordKey::Membership(id)) => state.put_membership(id, decode(&key, &value)?),
+                Some(RecordKey::RedisCluster(name)) => {
+                    let cluster: RedisCluster = decode(&key, &value)?;
+                    if cluster.name != name {
+                        let reason = format!("Redis Cluster {name} is not where it belongs");
+                        return Err(RecordError::Contradiction(reason));
+                    }
+                    state.put_redis_cluster(cluster);
+                }
                 Some(RecordKey::History(revision)) => state.history.put(revision, decode(&key, &value)?),
                 Some(RecordKey::Rollout) => state.put_rollout(decode(&key, &value)?),
                 None => return Err(RecordError::Key(key)),

@@ -188,6 +188,13 @@ impl State {
         for host in self.drains().map(|(host, _)| *host).collect::<Vec<_>>() {
             self.take_drain(host);
         }
+        for known in self.redis_clusters().cloned().collect::<Vec<_>>() {
+            let mut cluster = Arc::unwrap_or_clone(known);
+            cluster.work.cancel();
+            cluster.work.taken.clear();
+            (cluster.work.moving, cluster.version) = (None, revision);
+            self.put_redis_cluster(cluster);
+        }
         let memberships: Vec<_> = self.memberships().map(|(id, known)| (*id, known.clone())).collect();
         for (id, known) in memberships {
             self.take_membership(id);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::ProxyRow;
+use super::{ProxyRow, RedisClusterRow};
 use crate::core::model::{Age, NodeId, PlannedWork, Revision, Timestamp, is_default};
 
 /// Which node a picture is from, and how old it is.
@@ -69,6 +69,9 @@ pub struct FleetStatus {
     /// Groups that no pool uses, counted.
     pub without_pool: GroupCounts,
     pub pools: Vec<PoolRow>,
+    /// The Redis Clusters, those with problems first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub redis_clusters: Vec<RedisClusterRow>,
     /// The zones. Hosts that are in none have a row without a name.
     pub zones: Vec<ZoneRow>,
     /// The regions; none if the fleet file has none.

@@ -59,7 +59,13 @@ pub(super) fn notes(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> 
                 DrainPhase::Moving => format!("{host}: its primaries move away, {end}"),
                 DrainPhase::Ready => format!("{host}: may be rebooted, {end}"),
                 DrainPhase::Returning => {
-                    format!("{host}: gets {} back", count(drain.primaries.len() as u64, "primary"))
+                    format!(
+                        "{host}: gets {} back",
+                        count(
+                            (drain.primaries.len() + sources.state.shards_taken_from(*host)) as u64,
+                            "primary"
+                        )
+                    )
                 }
             };
             if !drain.reason.is_empty() {

@@ -134,12 +134,18 @@ impl GroupStatus {
                 server: server.name.to_string(),
             })
         });
+        // The row of a replica has that as its reason.
+        let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
+        let of_primary = quarantine.map(|why| format!("the primary is quarantined, and gets no orders: {why}"));
         Self {
             source: sources.source(),
             name: group.name.to_string(),
             held_back: held_back(group, sources.times).map_or_else(String::new, |held| held.to_string()),
             refuses_writes: write_refusals(sources, group, &seen),
-            warnings: warnings(group, electorate, sources.sightings),
+            warnings: of_primary
+                .into_iter()
+                .chain(warnings(group, electorate, sources.sightings))
+                .collect(),
             servers: servers.collect(),
             instances: instance_rows(sources, group, &seen, &selection, |_| true),
             isolated_primary: isolated(seen.get(&group.primary)),

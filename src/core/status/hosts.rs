@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::{MemoryUse, Sources, down_since};
-use crate::core::model::{Address, Age, Group, Instant, Sighting, Verdict};
+use crate::core::model::{Address, Age, ClusterPicture, Group, Instant, MemorySizes, Sighting, Verdict};
 
 #[derive(Debug, Default)]
 pub(super) struct Hosts(Vec<(IpAddr, Host)>);
@@ -48,6 +48,29 @@ impl HostParts {
             };
             (switch.from.ip, part)
         }));
+    }
+
+    pub(super) fn add_redis_cluster(&mut self, picture: &ClusterPicture) {
+        for (id, node) in &picture.nodes {
+            let is_primary = picture.is_primary(id);
+            let mut part = Host {
+                instances: 1,
+                ..Host::default()
+            };
+            match (node.facts(), node.down_ms()) {
+                (Some(facts), _) => part.add_running(is_primary, Some(facts.memory)),
+                (None, Some(ms)) => {
+                    (part.down, part.down_since, part.lost) = (1, picture.at.minus(ms), u64::from(is_primary));
+                    let led = node.last.as_ref().is_some_and(|last| !last.view.own.slots.is_empty());
+                    let successor = node.shard.and_then(|shard| picture.primary(shard));
+                    if let Some((_, successor)) = successor.filter(|_| led && !is_primary) {
+                        (part.replaced, part.replaced_ms) = (1, ms.saturating_sub(successor.role_ms));
+                    }
+                }
+                (None, None) => part.unknown = 1,
+            }
+            self.0.push((node.address.ip, part));
+        }
     }
 
     pub(super) fn append(&mut self, next: Self) {
@@ -153,16 +176,19 @@ impl Host {
         let Some(sighting) = sighting.filter(|sighting| sighting.verdict == Verdict::Up) else {
             return part;
         };
-        part.primaries = u64::from(is_primary);
-        part.replicas = u64::from(!is_primary);
-        let memory = sighting.facts.as_ref().map(|facts| facts.memory);
-        if let Some(memory) = memory.filter(|memory| memory.used > 0) {
-            part.used = memory.used;
-            part.allowed = memory.limit;
-            part.has_unlimited = memory.limit == 0;
-            part.installed = memory.installed;
-        }
+        part.add_running(is_primary, sighting.facts.as_ref().map(|facts| facts.memory));
         part
+    }
+
+    fn add_running(&mut self, is_primary: bool, memory: Option<MemorySizes>) {
+        self.primaries = u64::from(is_primary);
+        self.replicas = u64::from(!is_primary);
+        if let Some(memory) = memory.filter(|memory| memory.used > 0) {
+            self.used = memory.used;
+            self.allowed = memory.limit;
+            self.has_unlimited = memory.limit == 0;
+            self.installed = memory.installed;
+        }
     }
 }
 

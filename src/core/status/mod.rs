@@ -10,6 +10,7 @@
 //!                     requests       pools that get too many
 //!                     survey         the picture: pools, zones, hosts, nodes
 //!                     group, groups  one group with its instances; groups of a host, a pool, or a search
+//!                     redis_clusters one Redis Cluster with its nodes, and all of them in the picture
 //! ```
 //!
 //! Every node makes it from what it has applied and sees itself, also without a leader; [`Source`] says how old that is.
@@ -29,6 +30,7 @@ mod nodes;
 mod places;
 mod proxies;
 mod recent;
+mod redis_clusters;
 mod redis_settings;
 mod regions;
 mod requests;
@@ -53,9 +55,10 @@ pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, Server
 pub use groups::{GroupList, ListedGroup, Only, Shared};
 pub use keepers::KEEPER;
 pub use proxies::{ProxyPool, ProxyRow};
+pub use redis_clusters::{ClusterNodeRow, RedisClusterRow, RedisClusterStatus, SpareRow};
 pub use self_check::{ClientLoad, SelfCheck};
 pub use survey::Survey;
-pub use whole::{Document, Whole};
+pub use whole::{Document, NamedStatus, Whole};
 
 /// What a picture is made from: one node at one moment.
 #[derive(Clone, Copy)]

@@ -7,6 +7,7 @@ use super::drains::lacks_drained;
 use super::gathered::{Gathered, InstanceCounts};
 use super::hosts::{Host, Hosts};
 use super::nodes::is_drained;
+use super::redis_clusters::RedisClusters;
 use super::{
     Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, LeftOut, NodeRow, PoolRow, SinceApply, Sources,
     ZoneRow,
@@ -82,11 +83,12 @@ impl<'a> Survey<'a> {
             health,
             mut attention,
             instances,
-            hosts,
+            mut hosts,
             found,
             places,
             regions,
         } = Gathered::new(sources, &zones, in_regions.as_ref());
+        let clusters = RedisClusters::new(sources, &mut hosts);
         let hosts = hosts.join();
         let (mut groups, mut without_pool) = (GroupCounts::default(), GroupCounts::default());
         for (group, health) in &health {
@@ -101,11 +103,13 @@ impl<'a> Survey<'a> {
         let mut others = regions.problems();
         others.extend(recent::problems(sources, &attention));
         let regions = regions.rows(sources, in_regions.as_ref(), &nodes);
+        others.splice(0..0, clusters.problems);
         let problems = found.problems(sources, &attention, &hosts, &nodes, others);
         let source = sources.source();
         let one_place = places.rows();
         let mut notes = found.notes(sources, &attention, &nodes);
         notes.extend(places::notes(&one_place));
+        notes.extend(clusters.notes);
         let mut status = FleetStatus {
             health: match (source.is_current(), problems.is_empty()) {
                 (false, _) => Health::Unknown,
@@ -119,6 +123,7 @@ impl<'a> Survey<'a> {
             groups,
             without_pool,
             pools: pools(state, &health),
+            redis_clusters: clusters.rows,
             zones: zone_rows(state, &hosts, &zones),
             regions,
             hosts: Vec::new(),

@@ -1,6 +1,9 @@
 //! What only the leader knows of a fleet or a group, such as the proxies, is asked for by itself. These replies make the
 //! document of a node whole.
 
+use serde::{Deserialize, Serialize};
+
+use super::{RedisClusterStatus, Source};
 use crate::core::keepers::KeeperRow;
 use crate::core::planned_work::DrainPlan;
 use crate::core::resp::{Reply, Request};
@@ -78,6 +81,38 @@ impl Document for GroupStatus {
             Reply::Error(refusal) => vec![refusal.to_string()],
             _ => Vec::new(),
         });
+    }
+}
+
+/// What `cfgserver status NAME` shows: groups and Redis Clusters share their names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NamedStatus {
+    RedisCluster(RedisClusterStatus),
+    Group(GroupStatus),
+}
+
+impl NamedStatus {
+    pub fn source(&self) -> &Source {
+        match self {
+            Self::RedisCluster(status) => &status.source,
+            Self::Group(status) => &status.source,
+        }
+    }
+}
+
+impl Document for NamedStatus {
+    fn further(&self) -> Vec<Request> {
+        match self {
+            Self::RedisCluster(_) => Vec::new(),
+            Self::Group(status) => status.further(),
+        }
+    }
+
+    fn add(&mut self, replies: &[Reply]) {
+        if let Self::Group(status) = self {
+            status.add(replies);
+        }
     }
 }
 

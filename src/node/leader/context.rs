@@ -12,8 +12,9 @@ use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::{FormerClients, LeaderContext, OrderLinks};
 use crate::core::failover_planner::Order;
 use crate::core::keepers::Keepers;
-use crate::core::model::{Address, By, GroupId, HostName, Instant, Sighting, Sightings, Term, Times};
+use crate::core::model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
 use crate::core::proxies::Registry;
+use crate::core::redis_clusters::KnownClusters;
 use crate::core::rollout::KnownSettings;
 use crate::core::state::{Command, State};
 use crate::node::leader::Shared;
@@ -21,6 +22,10 @@ use crate::platform::lock;
 use crate::testing::fail_points::{self, FailPoint};
 
 impl LeaderContext for Shared {
+    fn node(&self) -> NodeId {
+        self.node
+    }
+
     fn term(&self) -> Option<Term> {
         let leading = *self.proposals.leadership().borrow();
         leading.me.then_some(leading.term)
@@ -56,6 +61,10 @@ impl LeaderContext for Shared {
 
     fn former_clients(&self) -> MutexGuard<'_, FormerClients> {
         lock(&self.former_clients)
+    }
+
+    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters> {
+        lock(&self.board.redis_clusters)
     }
 
     fn orders(&self) -> &AtomicUsize {

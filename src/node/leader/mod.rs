@@ -26,6 +26,7 @@ mod ports;
 mod proxies;
 mod queue;
 mod reads;
+mod redis_clusters;
 mod services;
 mod wiring;
 
@@ -126,9 +127,10 @@ impl LeaderService {
         let (fleets, fleets_asked) = Queue::new("other fleet files are being compared: try again");
         let (drains, drains_asked) = Queue::new("other planned work is being checked: try again");
         let (queries, queries_asked) = Queue::new("too many ask for settings: try again");
-        let services: [(&'static str, BoxFuture<'static, ()>); 10] = [
+        let services: [(&'static str, BoxFuture<'static, ()>); 11] = [
             ("permissions", Box::pin(permissions::run(shared.clone()))),
             ("reads", Box::pin(reads::run(shared.clone()))),
+            ("redis-clusters", Box::pin(redis_clusters::run(shared.clone()))),
             ("keepers", Box::pin(services::watch_keepers(shared.clone()))),
             ("standing", Box::pin(services::watch_others(shared.clone()))),
             ("control", Box::pin(serve(shared.clone(), asked))),

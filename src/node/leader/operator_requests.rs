@@ -16,7 +16,9 @@ use crate::core::leadership::Reset;
 use crate::core::model::{By, GroupId, GroupName, NodeId};
 use crate::core::planned_work::PlannedRequest;
 use crate::core::proxies::ProxyRequest;
+use crate::core::redis_clusters::MissingReport;
 use crate::core::rollout::SettingsQuery;
+use crate::core::state::Command;
 use crate::node::leader::queue::Queue;
 use crate::node::leader::{Shared, keepers, proxies};
 use crate::platform::lock;
@@ -122,8 +124,15 @@ impl LeaderApi for OperatorRequests {
     fn planned(&self, request: PlannedRequest, by: By) -> Working {
         if request == PlannedRequest::Status {
             let seen = lock(&self.shared.planned).clone();
-            let status = seen.updated(&self.shared.board.state(), self.shared.clock.wall());
+            let (board, state) = (&self.shared.board, self.shared.board.state());
+            let status = seen.updated(&state, self.shared.clock.wall());
+            let status = status.with_pictures(&state, &|name| lock(&board.redis_clusters).picture(name));
             return Box::pin(async move { WriteReply::document(&status) });
+        }
+        if let PlannedRequest::Missing(MissingReport { node, missing }) = request {
+            let mut known = lock(&self.shared.board.redis_clusters);
+            known.witnesses.put(node, missing, self.shared.now());
+            return Box::pin(async { Ok(WriteReply::Accepted) });
         }
         self.drains.ask(request, by)
     }
@@ -131,6 +140,11 @@ impl LeaderApi for OperatorRequests {
     fn may_manage(&self, group: GroupName) -> Checking {
         let shared = self.shared.clone();
         Box::pin(async move { conversations::check_managers(shared.as_ref(), &group).await })
+    }
+
+    fn may_monitor(&self, command: Command) -> Checking {
+        let shared = self.shared.clone();
+        Box::pin(async move { conversations::check_monitor(shared.as_ref(), &command).await })
     }
 
     fn resumed(&self, group: GroupId) {

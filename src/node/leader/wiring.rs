@@ -10,7 +10,9 @@ use tracing::info;
 
 use crate::cluster::consensus::{Handle, Leadership};
 use crate::core::api::{WriteError, WriteReply};
-use crate::core::conversations::{InstanceConnection, Leaver, OrderConnection, OrderError, OrderLinks, Request};
+use crate::core::conversations::{
+    InstanceConnection, Leaver, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
+};
 use crate::core::fleet::SeenSentinels;
 use crate::core::leadership::Others;
 use crate::core::model::{
@@ -24,7 +26,8 @@ use crate::platform::net;
 use crate::platform::tls::Tls;
 use crate::platform::watch;
 use crate::redis::{
-    ConnectionLender, LeaderName, Link, OrderLink, SettingsLink, Target, find_others, find_sentinels, reception,
+    ConnectionLender, LeaderName, Link, OrderLink, QuestionLink, SettingsLink, Target, find_others, find_sentinels,
+    reception,
 };
 
 impl Proposals for Handle {
@@ -153,6 +156,15 @@ impl OrderLinks for RedisLinks {
             let mut link = Link::connect(&target, limit).await?;
             Ok(link.call(&requests, limit).await?)
         })
+    }
+
+    fn open_for_questions(
+        &self,
+        to: InstanceLogin,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn QuestionConnection>, OrderError>> {
+        let (name, target) = (self.cluster().side.probe_name(&self.node), self.target(to));
+        Box::pin(async move { Ok(Box::new(QuestionLink::open(&target, &name, limit).await?) as Box<_>) })
     }
 
     fn others(&self, to: InstanceLogin, limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {

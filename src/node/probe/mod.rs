@@ -25,7 +25,7 @@ pub use crate::core::probing::ProbeSettings;
 
 use crate::core::api::{RaftRole, WriteError};
 use crate::core::detection::{VoteAck, VoteReport};
-use crate::core::model::{Address, Event, Histogram, Instant, MyId, NODE_CHARS, NodeId, Side, Term};
+use crate::core::model::{Address, Event, Histogram, Instant, MyId, NodeId, Term};
 use crate::core::probing::{Action, NodeHealth, Turn};
 use crate::core::state::State;
 use crate::node::board::Board;
@@ -96,19 +96,10 @@ struct Shared {
     actions: Mutex<Vec<Action>>,
 }
 
-/// `cfgserver-<first 8 characters of the id>/<side>-probe`
-fn link_name(node: &MyId, side: &Side) -> String {
-    let node = node.0.get(..NODE_CHARS).unwrap_or(&node.0);
-    match side.cluster.as_ref() {
-        "" => format!("cfgserver-{node}-probe"),
-        _ => format!("cfgserver-{node}/{side}-probe"),
-    }
-}
-
 impl Shared {
     /// Names the connections after the node and its cluster, as that is now.
     fn name_links(&self, state: &State) {
-        let name = link_name(&self.my_id, &state.own_cluster().side);
+        let name = state.own_cluster().side.probe_name(&self.my_id);
         let mut known = lock(&self.link_name);
         if *known.1 != *name {
             *known = (known.0 + 1, name.into());
@@ -141,7 +132,7 @@ impl Probe {
             runtime: Runtime::start_batching("cfgserver-probe", DOZE)?,
             link_name: Mutex::new((
                 0,
-                link_name(&parts.my_id, &parts.board.state().own_cluster().side).into(),
+                parts.board.state().own_cluster().side.probe_name(&parts.my_id).into(),
             )),
             my_id: parts.my_id,
             health: Mutex::new(NodeHealth::new(parts.settings.stall_ms, parts.clock.now())),

@@ -11,7 +11,7 @@ use crate::core::commands::{Session, Survey, refusal};
 use crate::core::planned_work::DrainPlan;
 use crate::core::resp::{Reply, Request};
 use crate::core::sentinel::errors;
-use crate::core::status::{Document, FleetStatus, GroupStatus, Whole};
+use crate::core::status::{Document, FleetStatus, NamedStatus, Whole};
 
 /// How long the leader may take to add its part: it may just have died, and the document is needed then.
 const REST_LIMIT: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ impl Shared {
     async fn complete(self: &Arc<Self>, session: &mut Session, reply: Reply, whole: Whole) -> Reply {
         match whole {
             Whole::Fleet => self.add_rest::<FleetStatus>(session, reply).await,
-            Whole::Group => self.add_rest::<GroupStatus>(session, reply).await,
+            Whole::Group => self.add_rest::<NamedStatus>(session, reply).await,
             // The reason is the same, and this one asks for no login.
             Whole::Drain if reply == Reply::error(errors::PROTECTED) => Reply::error(errors::PLANNED_WORK_NEEDS_USER),
             Whole::Drain => self.add_rest::<DrainPlan>(session, reply).await,

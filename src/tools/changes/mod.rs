@@ -1,10 +1,11 @@
-//! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region` and `forget-proxy`: planned work.
+//! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region`, `redis-cluster` and `forget-proxy`: planned work.
 //!
 //! What does not live here: what is left to do, and how it reads (`core/planned_work`).
 
 mod drain;
 mod failover;
 mod options;
+mod redis_cluster;
 mod region;
 mod run;
 
@@ -13,6 +14,9 @@ pub use failover::{FAILOVER_HELP, FailoverOptions, failover};
 pub use options::{
     BALANCE_HELP, BalanceOptions, ChangesWanted, DRAIN_HELP, DrainOptions, DrainedHosts, FORGET_PROXY_HELP,
     ForgetProxyOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,
+};
+pub use redis_cluster::{
+    PromoteOptions, REDIS_CLUSTER_HELP, RecoverOptions, ReplaceOptions, promote, recover, replace,
 };
 pub use region::{balance, switch, take_over};
 pub(super) use run::{Progress, left};

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use crate::core::model::{Address, Facts, Instant};
 use crate::core::resp::{Protocol, Reply, Request, encode, glob_matches};
 use crate::tools::fake_fleet::listener::{Client, FleetServer};
-use crate::tools::fake_fleet::{info, stream};
+use crate::tools::fake_fleet::{cluster, info, stream};
 
 /// One connection to an instance.
 pub(super) struct Session {
@@ -95,6 +95,9 @@ fn handler(name: &str) -> Option<Handler> {
         "ROLE" => |server, session, _, now| info::role(&mut server.fleet, session.index, now),
         "SLAVEOF" | "REPLICAOF" => |server, session, arguments, now| follow(server, session.index, arguments, now),
         "CLIENT" => client,
+        "CLUSTER" => {
+            |server, session, arguments, now| cluster::answer(&mut server.fleet, session.index, arguments, now)
+        }
         "CONFIG" => |server, session, arguments, _| config(server, session.index, arguments),
         "SUBSCRIBE" => |server, session, arguments, _| subscribe(server, session, arguments),
         "UNSUBSCRIBE" => |server, session, arguments, _| unsubscribe(server, session, arguments),

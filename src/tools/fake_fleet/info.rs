@@ -46,6 +46,9 @@ pub(super) fn info(fleet: &mut FleetState, index: usize, clients: usize, now: In
         data.offset,
         data.second_offset
     );
+    if fleet.layout.shards.is_some() {
+        text.push_str("\r\n# Cluster\r\ncluster_enabled:1\r\n");
+    }
     if data.keys > 0 {
         _ = write!(text, "\r\n# Keyspace\r\ndb0:keys={},expires=0,avg_ttl=0\r\n", data.keys);
     }

@@ -16,6 +16,9 @@ pub struct Layout {
     /// Number of replicas in each group
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     pub replicas: u32,
+    /// Make Redis Clusters with this many groups as their shards
+    #[arg(long, value_name = "COUNT")]
+    pub shards: Option<u32>,
     /// Number of the first group
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub first_group: u32,
@@ -33,6 +36,7 @@ pub struct Layout {
 impl Layout {
     const HOSTS_PER_NET: u32 = 250;
     pub const GROUPS_MAX: u32 = Self::HOSTS_PER_NET * 256;
+    const SHARDS_MAX: u32 = 500;
     const PREFIX_BYTES_MAX: usize = 64;
 
     /// An error says what is wrong with the options.
@@ -51,6 +55,15 @@ impl Layout {
             // There are more members than networks from `network` on.
             () if self.replicas > most => {
                 format!("with network {} a group has at most {most} replicas", self.network)
+            }
+            () if self.shards.is_some_and(|shards| {
+                !(1..=Self::SHARDS_MAX).contains(&shards) || !self.groups.is_multiple_of(shards)
+            }) =>
+            {
+                format!(
+                    "a Redis Cluster has 1 to {} shards, and the groups must be a multiple of that",
+                    Self::SHARDS_MAX
+                )
             }
             () if self.port == 0 => "the port must be 1 to 65535".to_owned(),
             () if !named.contains(&self.prefix.len()) || !self.prefix.bytes().all(letter) => {
@@ -87,8 +100,18 @@ impl Layout {
         }
     }
 
-    /// A `SENTINEL MONITOR` command for each group, one a line.
+    /// A `SENTINEL MONITOR` command for each group, one a line; for Redis Clusters, their sections of a fleet file.
     pub fn monitor_lines(&self, quorum: u32) -> String {
+        if let Some(shards) = self.shards {
+            let section = |first| {
+                format!(
+                    "[redis-clusters.\"{}\"]\nseeds = [\"{}\"]\n",
+                    self.name(first),
+                    self.address(first, 0)
+                )
+            };
+            return self.numbers().step_by(shards as usize).map(section).collect();
+        }
         let mut lines = String::new();
         for number in self.numbers() {
             let Address { ip, port } = self.address(number, 0);
@@ -109,6 +132,7 @@ pub(super) mod tests {
             first_group: 0,
             groups,
             replicas,
+            shards: None,
             network: 100,
             port: 7000,
             prefix: "fleet".to_owned(),

@@ -6,10 +6,11 @@
 //! ```
 //!
 //! For capacity planning and benchmarks. The instances support what monitors use (PING, INFO, ROLE, replication links,
-//! SLAVEOF, MULTI, CLIENT, hello messages of Sentinels) as Redis 7 does, and a replication stream of PINGs. They have no keys to
+//! SLAVEOF, MULTI, CLIENT, CLUSTER, hello messages of Sentinels) as Redis 7 does, and a replication stream of PINGs. They have no keys to
 //! read or write.
 
 mod answer;
+mod cluster;
 mod control;
 mod info;
 mod layout;

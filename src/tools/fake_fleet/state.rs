@@ -73,6 +73,7 @@ impl FleetState {
                     unlinked_since: None,
                     settings: BTreeMap::new(),
                     refuses_settings: false,
+                    epoch: 0,
                 });
             }
         }
@@ -95,7 +96,7 @@ impl FleetState {
     }
 
     /// The indices of all members of its group.
-    fn group_of(&self, index: usize) -> Range<usize> {
+    pub(super) fn group_of(&self, index: usize) -> Range<usize> {
         let members = self.layout.members();
         let first = index / members * members;
         first..first + members
@@ -268,6 +269,8 @@ pub(super) struct Instance {
     pub(super) unlinked_since: Option<Instant>,
     pub(super) settings: BTreeMap<String, String>,
     pub(super) refuses_settings: bool,
+    /// In a Redis Cluster: the epoch of its last promotion.
+    pub(super) epoch: u64,
 }
 
 /// The parts of a data set that INFO shows.

@@ -11,6 +11,7 @@
 
 mod follow;
 mod import_files;
+mod import_redis_cluster;
 mod options;
 mod proxies;
 mod read;
@@ -21,6 +22,7 @@ mod update;
 mod write;
 
 pub use import_files::import_files;
+pub use import_redis_cluster::import_redis_cluster;
 pub use options::{ApplyOptions, HELP, PlanOptions};
 pub use proxies::{Asked, Imported, Known, ProxyFile, import};
 pub use read::{FileFault, Parsed, SourceFile, options, parse};

@@ -2,6 +2,7 @@
 
 mod clients;
 mod pools;
+mod redis_clusters;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -49,16 +50,25 @@ impl Parsed {
     }
 }
 
-const TOP: [&str; 6] = ["cluster", "zones", "regions", "defaults", "pools", "groups"];
+const TOP: [&str; 7] = [
+    "cluster",
+    "zones",
+    "regions",
+    "defaults",
+    "pools",
+    "groups",
+    redis_clusters::SECTION,
+];
 const GROUP: [&str; 2] = ["instances", "redis"];
 
 /// What the parts of a file may have, as the manual calls them. Settings of groups may stand in most of them.
-pub fn options() -> [(&'static str, Vec<&'static str>); 5] {
+pub fn options() -> [(&'static str, Vec<&'static str>); 6] {
     [
         ("top", TOP.to_vec()),
         ("`[pools.NAME]`", pools::POOL.to_vec()),
         ("a server", pools::SERVER.to_vec()),
         ("`[groups.NAME]`", GROUP.to_vec()),
+        ("`[redis-clusters.NAME]`", redis_clusters::options()),
         ("group settings", table::names().collect()),
     ]
 }
@@ -273,8 +283,13 @@ impl Reader {
                         self.group(source, &entry);
                     }
                 }
+                (redis_clusters::SECTION, DeValue::Table(clusters)) => {
+                    for entry in entries(clusters) {
+                        self.redis_cluster(source, &entry);
+                    }
+                }
                 ("defaults", _) => self.fault(source, entry.at, "expected [defaults], with settings below"),
-                ("zones" | "regions" | "pools" | "groups", _) => {
+                ("zones" | "regions" | "pools" | "groups" | redis_clusters::SECTION, _) => {
                     self.fault(source, entry.at, format!("expected a section: [{}.NAME]", entry.name));
                 }
                 _ => self.unknown(source, "the file", &entry, &TOP),

@@ -95,13 +95,18 @@ fn changes(plan: &FleetPlan, files: &str, detail: Detail) -> Option<String> {
         number(|change| matches!(change, FleetPlanLine::AddPool { .. })),
         number(|change| matches!(change, FleetPlanLine::RemovePool { .. })),
     ];
+    let clusters = [
+        number(|change| matches!(change, FleetPlanLine::ChangeRedisCluster { .. })),
+        number(|change| matches!(change, FleetPlanLine::AddRedisCluster { .. })),
+        number(|change| matches!(change, FleetPlanLine::RemoveRedisCluster { .. })),
+    ];
     text.push('\n');
-    if pools != [0, 0, 0] {
-        let [changed, added, removed] = pools;
+    let kinds = [(pools, "pool"), (clusters, "Redis Cluster")].into_iter();
+    for ([changed, added, removed], noun) in kinds.filter(|(numbers, _)| *numbers != [0, 0, 0]) {
         _ = writeln!(
             text,
             "{} to change, {added} to add, {removed} to remove.",
-            count(changed as u64, "pool")
+            count(changed as u64, noun)
         );
     }
     match number(FleetPlanLine::is_setting) {
@@ -140,6 +145,23 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
                 }
             },
             FleetPlanLine::RemovePool { pool } => _ = writeln!(text, "- pool {pool}"),
+            FleetPlanLine::AddRedisCluster {
+                name,
+                shards,
+                nodes,
+                spares,
+                mode,
+            } => {
+                let [shards, nodes, spares] = [(shards, "shard"), (nodes, "node"), (spares, "spare")]
+                    .map(|(number, noun)| count(*number as u64, noun));
+                let observed = if *mode == Mode::Observe { " (mode observe)" } else { "" };
+                _ = writeln!(text, "+ redis cluster {name}: {shards}, {nodes}, {spares}{observed}");
+            }
+            FleetPlanLine::ChangeRedisCluster { name, values } => {
+                let values: Vec<String> = values.iter().map(shown).collect();
+                _ = writeln!(text, "~ redis cluster {name}: {}", values.join("; "));
+            }
+            FleetPlanLine::RemoveRedisCluster { name } => _ = writeln!(text, "- redis cluster {name}"),
             FleetPlanLine::ChangeZones => text.push_str("~ zones\n"),
             FleetPlanLine::ChangeRegions => text.push_str("~ regions\n"),
             FleetPlanLine::ChangeSetting { of, value, note } => {

@@ -16,7 +16,7 @@ use super::table::option;
 use super::to_toml;
 use super::write::{
     Inline, additions, client_values, key as key_text, list as list_text, lists_section, new_inline_groups, one_server,
-    pool_values, quoted, redis_values, settings_section, values,
+    pool_values, quoted, redis_cluster_section, redis_cluster_values, redis_values, settings_section, values,
 };
 use crate::core::fleet::{Fleet, FleetGroup};
 use crate::core::model::{GroupName, OwnSettings};
@@ -97,6 +97,9 @@ impl<'a> Editor<'a> {
                 }
                 "pools" => gone.extend(self.pools(section).into_iter().map(|pool| (key.clone(), pool))),
                 "groups" => gone.extend(self.groups(section).into_iter().map(|group| (key.clone(), group))),
+                "redis-clusters" => {
+                    gone.extend(self.redis_clusters(section).into_iter().map(|name| (key.clone(), name)))
+                }
                 _ => {}
             }
         }
@@ -125,6 +128,10 @@ impl<'a> Editor<'a> {
         let (new_pools, new_groups) = additions(self.wanted, self.file, &self.inline);
         add(pools.or(groups), &new_pools);
         add(groups.or(pools), &new_groups);
+        let clusters = self.wanted.redis_clusters.iter();
+        for (name, config) in clusters.filter(|(name, _)| !self.file.redis_clusters.contains_key(*name)) {
+            add(None, &redis_cluster_section(name, config));
+        }
         // Their instances stand with a server, and now they have settings of their own.
         for (name, group) in &self.wanted.groups {
             let known = self.file.groups.get(name).filter(|_| !self.sections.contains(name));
@@ -175,6 +182,27 @@ impl<'a> Editor<'a> {
             let (file, wanted) = (editor.file.groups.get(&name)?, editor.wanted.groups.get(&name)?);
             own(group, &file.own, &wanted.own, true);
             instances(group, file, wanted);
+            Some(())
+        })
+    }
+
+    /// Answers which Redis Clusters are gone.
+    fn redis_clusters(&self, section: &mut Item) -> Vec<String> {
+        self.parts(section, |editor, key, cluster| {
+            let [file, wanted] = [editor.file, editor.wanted].map(|fleet| fleet.redis_clusters.get(key.trim()));
+            let (file, wanted) = file.zip(wanted)?;
+            own(
+                cluster,
+                &file.settings.clone().into(),
+                &wanted.settings.clone().into(),
+                true,
+            );
+            change(
+                cluster,
+                &redis_cluster_values(file).collect(),
+                &redis_cluster_values(wanted).collect(),
+                true,
+            );
             Some(())
         })
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::core::fleet::Fleet;
-use crate::core::model::{Address, GroupConfig, GroupName, OwnSettings, Timestamp};
+use crate::core::model::{
+    Address, GroupConfig, GroupName, OwnSettings, RedisClusterConfig, RedisClusterName, Timestamp, is_default,
+};
 use crate::core::pools::{PoolConfig, PoolName, PoolServer, ServerName};
 use crate::core::redis_settings;
 use crate::core::settings::{self, Shown, TABLE};
@@ -40,6 +42,9 @@ pub fn to_toml(fleet: &Fleet) -> String {
     }
     for name in fleet.groups.keys().filter(|name| !inline.contains_key(name)) {
         put_group(&mut text, fleet, name, &common);
+    }
+    for (name, config) in &fleet.redis_clusters {
+        text.push_str(&redis_cluster_section(name, config));
     }
     text
 }
@@ -133,6 +138,26 @@ fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &Values
     }
     put_values(text, &values(&group.own), common);
     put_redis(text, &format!("groups.{}", key(name.as_str())), &group.own);
+}
+
+pub(super) fn redis_cluster_section(name: &RedisClusterName, config: &RedisClusterConfig) -> String {
+    let mut text = format!("\n[redis-clusters.{}]\n", key(name.as_str()));
+    for (option, value) in redis_cluster_values(config) {
+        _ = writeln!(text, "{option} = {value}");
+    }
+    put_values(&mut text, &values(&config.settings.clone().into()), &Values::new());
+    text
+}
+
+/// What a Redis Cluster has besides settings of groups, in the order of the file.
+pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator<Item = (&'static str, String)> {
+    let replace_after = Some(config.replace_after).filter(|after| !is_default(after));
+    let values = [
+        ("seeds", Some(list(&config.seeds))),
+        ("spares", (!config.spares.is_empty()).then(|| list(&config.spares))),
+        ("replace-after", replace_after.map(|after| quoted(&after.to_string()))),
+    ];
+    values.into_iter().filter_map(|(option, value)| Some((option, value?)))
 }
 
 fn put_redis(text: &mut String, of: &str, own: &OwnSettings) {
@@ -273,6 +298,8 @@ fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, Values>) -> Values {
     for values in groups {
         common.retain(|name, value| values.get(name) == Some(value));
     }
+    // Redis Clusters would inherit it too.
+    common.retain(|name, _| fleet.redis_clusters.is_empty() || !RedisClusterConfig::SETTINGS.contains(name));
     for pool in fleet.pool_settings.values() {
         let pool = values(pool);
         common.retain(|name, _| !pool.contains_key(name));

@@ -9,6 +9,7 @@
 mod columns;
 mod group;
 mod names;
+mod redis_cluster;
 mod run;
 mod show;
 
@@ -31,7 +32,7 @@ Examples:
   cfgserver status proxies     # every proxy, and whether it follows
   cfgserver status unused      # instances that belong to no group any more
   cfgserver status nodes       # also groups, zones and regions
-  cfgserver status orders-17   # all about one group
+  cfgserver status orders-17   # all about one group, or one Redis Cluster
   cfgserver status 10.1.0.7    # the same of a pool, a host, a zone, a region, an instance or a proxy
 
 A group wins over other things of its name.

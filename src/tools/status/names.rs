@@ -80,6 +80,7 @@ pub(in crate::tools) fn is_at(row: &InstanceRow, place: &str) -> bool {
 pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> String {
     let names = groups.iter().copied().chain(VIEWS);
     let names = names.chain(status.pools.iter().map(|row| row.name.as_str()));
+    let names = names.chain(status.redis_clusters.iter().map(|row| row.name.as_str()));
     let names = names.chain(status.regions.iter().map(|row| row.name.as_str()));
     let names = names.chain(status.zones.iter().map(|row| row.name.as_str()));
     let names = names.chain(status.hosts.iter().map(|row| row.host.as_str()));

@@ -9,13 +9,14 @@ use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 
 use super::names::{named, on_host, only, unknown};
+use super::redis_cluster::show_redis_cluster;
 use super::show::show_list;
 use super::{About, StatusOptions, show, show_group};
 use crate::core::model::HostPort;
 use crate::core::planned_work::UnusedRow;
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors::NO_SUCH_MASTER;
-use crate::core::status::{Document, FleetStatus, GroupHealth, GroupList, GroupStatus, Health, Source};
+use crate::core::status::{Document, FleetStatus, GroupHealth, GroupList, Health, NamedStatus, Source};
 use crate::platform::complain;
 use crate::tools::ask::{DONE, LEFT, Node, block_on, document};
 use crate::tools::changes::left;
@@ -121,7 +122,17 @@ async fn fleet(options: &StatusOptions, nodes: &Nodes, about: &About) -> anyhow:
 
 async fn one_group(options: &StatusOptions, nodes: &Nodes, name: &str) -> anyhow::Result<u8> {
     let words = ["CFG", "STATUS", name];
-    let (status, is_whole) = ask(nodes, &words, |status: &GroupStatus| &status.source).await?;
+    let (status, is_whole) = match ask(nodes, &words, NamedStatus::source).await? {
+        (NamedStatus::Group(status), is_whole) => (status, is_whole),
+        (NamedStatus::RedisCluster(status), _) => {
+            let detail = Detail::of(options.full);
+            say_document(options.json, &status, || {
+                nodes.typed(&show_redis_cluster(&status, detail))
+            })?;
+            let is_well = status.redis_cluster.health == Health::Ok && status.source.is_current();
+            return Ok(if is_well { DONE } else { LEFT });
+        }
+    };
     say_document(options.json, &status, || {
         nodes.typed(&show_group(&status, status.explained.as_deref().unwrap_or_default()))
     })?;

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use super::About;
 use super::columns::{Column, Side, head, memory, table, without_leader};
 use super::group::{role, state};
+use super::redis_cluster::redis_clusters;
 use crate::core::model::Timestamp;
 use crate::core::planned_work::paused;
 use crate::core::status::{
@@ -109,13 +110,20 @@ fn everything(status: &FleetStatus, detail: Detail) -> String {
     } else {
         pools(status, detail, ROWS_AMONG_OTHERS, "cfgserver status pools")
     };
-    let sections = [findings, groups, zones(&status.zones, detail), last_line(status)];
+    let clusters = redis_clusters(&status.redis_clusters, detail, ROWS_AMONG_OTHERS);
+    let sections = [
+        findings,
+        groups,
+        clusters,
+        zones(&status.zones, detail),
+        last_line(status),
+    ];
     let sections = sections.iter().filter(|section| !section.is_empty());
     sections.map(|section| format!("\n{section}")).collect()
 }
 
 /// One line, and below it the names of what it is about.
-fn put(text: &mut String, mark: char, finding: &Finding, detail: Detail) {
+pub(super) fn put(text: &mut String, mark: char, finding: &Finding, detail: Detail) {
     _ = writeln!(text, "{mark}  {:<WHAT_WIDTH$}  {}", finding.what, finding.text);
     if finding.count < 2 || finding.names.is_empty() {
         return;
@@ -360,10 +368,15 @@ fn last_line(status: &FleetStatus) -> String {
     let drains = status.notes.iter().chain(&status.problems);
     let drains = drains.filter(|found| ["drained", "drain-overdue"].contains(&found.kind.as_str()));
     let drains: u64 = drains.map(|found| found.count.max(1)).sum();
+    let clusters = status.redis_clusters.iter().filter(|row| row.changing).count() as u64;
     let mut parts = vec![match status.joining {
-        0 if drains + status.changing == 0 => "changes: none".to_owned(),
+        0 if drains + status.changing + clusters == 0 => "changes: none".to_owned(),
         0 => {
-            let parts = [(drains, "drain"), (status.changing, "group")];
+            let parts = [
+                (drains, "drain"),
+                (status.changing, "group"),
+                (clusters, "redis cluster"),
+            ];
             let parts = parts.into_iter().filter(|(number, _)| *number > 0);
             let parts: Vec<String> = parts.map(|(number, noun)| count(number, noun)).collect();
             format!("changes: {}, cfgserver changes", parts.join(", "))

@@ -153,6 +153,7 @@ fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
         priority: priority.and_then(|value| value.parse().ok()),
         announced: !lines.is("replica_announced", "0"),
         loading: lines.is("loading", "1"),
+        cluster_enabled: lines.is("cluster_enabled", "1"),
         clients: lines.number("connected_clients"),
         keys: total("keys="),
         volatile_keys: total("expires="),

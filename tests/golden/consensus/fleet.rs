@@ -181,6 +181,7 @@ pub(super) fn change() -> FleetChange {
         members: BTreeMap::new(),
         splits: BTreeMap::new(),
         file: Some(applied_file()),
+        redis_clusters: BTreeMap::new(),
         rollout: Some(super::rollout::new()),
     }
 }
@@ -197,6 +198,7 @@ pub(super) fn request() -> FleetRequest {
             groups: BTreeMap::from([(name("orders"), FleetGroup { instances, own })]),
             defaults: own_settings(),
             pool_settings: BTreeMap::from([(pool().name, own_settings())]),
+            redis_clusters: BTreeMap::new(),
         },
         files: Vec::new(),
         apply: true,

@@ -5,6 +5,7 @@ mod groups;
 mod history;
 mod names;
 mod planned;
+mod redis_clusters;
 mod rollout;
 mod splits;
 mod users;
@@ -365,6 +366,15 @@ fn what_nodes_say_to_each_other_keeps_its_bytes() {
         .zip(planned::requests())
     {
         let write = Write::Planned(Box::new(request));
+        let body = ForwardBody::new(write, Requester::default());
+        record(&mut book, &format!("RAFT.WRITE, {name}"), &body);
+    }
+    let planned = redis_clusters::requests().map(|(name, request)| (name, Write::Planned(Box::new(request))));
+    let fleet = Write::Fleet(Box::new(redis_clusters::fleet_request()));
+    for (name, write) in planned
+        .into_iter()
+        .chain([("a fleet file with a Redis Cluster", fleet)])
+    {
         let body = ForwardBody::new(write, Requester::default());
         record(&mut book, &format!("RAFT.WRITE, {name}"), &body);
     }

@@ -42,6 +42,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::SetReadable { .. } => "set readable",
         Command::OverrideReads { .. } => "override reads",
         Command::Planned { .. } => "planned work",
+        Command::RedisCluster { .. } => "redis cluster",
         Command::RollOut(_) => "roll out",
     }
 }

@@ -348,6 +348,7 @@ pub(super) fn commands() -> Vec<Command> {
     commands.extend(super::fleet::read_commands());
     commands.extend([super::planned::commands(), super::splits::commands()].concat());
     commands.extend(super::rollout::commands());
+    commands.extend(super::redis_clusters::commands());
     commands
 }
 

@@ -8,7 +8,8 @@ use super::complaints::complaint_of;
 use super::design::SPLIT_POOL;
 use super::fleet::{Fleet, Group};
 use super::losses::Losses;
-use super::run::{Excuses, Run};
+use super::run::{Excuses, REPLICATED_MS, Run};
+use super::shards;
 use crate::client::Value;
 use crate::moment::{last, ms, within};
 use crate::operate::clients::Glance;
@@ -157,9 +158,22 @@ impl Judge {
                 violations.extend(complain(&door.name, &wrong));
             }
         }
+        violations.extend(self.lost_by_shards(fleet, clients, kind, from));
         self.losses.remember(fleet);
         self.looked = until;
         violations
+    }
+
+    /// After an accident, the writes of earlier rounds must be in the Redis Cluster.
+    fn lost_by_shards(&mut self, fleet: &Fleet, clients: &Clients, kind: Kind, from: u64) -> Option<String> {
+        let writes = clients.shards.read().since(from).to_vec();
+        let Some(missing) = fleet.shards.missing(&writes) else {
+            return Some(format!("{} cannot be read", shards::NAME));
+        };
+        let gone = self.gone.entry(shards::NAME.to_owned()).or_default();
+        let new = missing.iter().filter(|write| gone.insert(write.number));
+        let wrong = new.filter(|write| kind == Kind::Planned || write.at + REPLICATED_MS < self.looked);
+        complain(shards::NAME, &wrong.collect::<Vec<_>>())
     }
 
     /// Each key of a pool whose servers are split is on one of them. An accident may undo what was deleted last.
@@ -227,8 +241,11 @@ pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
 
 /// Does what a supervisor and an operator do meanwhile: starts instances that have ended by themselves, and upgrades those that only
 /// that cures, because a newer release leads by its data, or is to lead. The status names the ones that run. One that had begun to copy
-/// the newer release cannot load its snapshot, and does not start any more.
+/// the newer release cannot load its snapshot, and does not start any more. Spreads the primaries if the status asks for it.
 pub(crate) fn look_after(fleet: &mut Fleet, complaint: &str) {
+    if complaint.contains("cfgserver balance") {
+        fleet.command(&["balance", "--yes"]);
+    }
     let complaint = &with_details(fleet, complaint);
     for group in &mut fleet.groups {
         let newest = group.members.iter().map(|member| member.release).max();

@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use super::design::has_writer;
 use super::fleet::{Fleet, Group};
 use super::proxies::Door;
+use super::shards::ShardClient;
 use super::writer::{Book, Writer};
 use crate::client::Client;
 use crate::crew::{Crew, Pulse, Stop};
@@ -86,6 +87,8 @@ pub(crate) struct Clients {
     pub(crate) books: Vec<Option<Book>>,
     /// Pools as the clients of proxies see them, each with a writer.
     pub(crate) doors: Vec<(Door, Book)>,
+    /// The writer of the Redis Cluster.
+    pub(crate) shards: Book,
     glances: Arc<Mutex<Vec<Glance>>>,
     pub(crate) pulse: Pulse,
 }
@@ -97,6 +100,7 @@ impl Clients {
             nodes: fleet.nodes.iter().map(|node| node.address()).collect(),
             books: Vec::new(),
             doors: Vec::new(),
+            shards: Book::default(),
             glances: Arc::default(),
             pulse: Pulse::default(),
         };
@@ -108,6 +112,9 @@ impl Clients {
             clients.doors.push((door.clone(), book.clone()));
             clients.crew.join(move || door.write(&book, &stop));
         }
+        let (book, stop) = (clients.shards.clone(), clients.crew.stop.clone());
+        let client = ShardClient::new(fleet.shards.addresses());
+        clients.crew.join(move || client.write(&book, &stop));
         let (nodes, glances, stop) = (
             clients.nodes.clone(),
             clients.glances.clone(),

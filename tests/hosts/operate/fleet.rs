@@ -12,6 +12,7 @@ use super::operator::{self, Done, PASSWORD, USER};
 use super::proxies::Proxy;
 use super::releases::Programs;
 use super::server::{Access, STARTED, Server};
+use super::shards::Shards;
 use crate::certificates::{Authority, write_key};
 use crate::client::Value;
 use crate::enclosure::FOLDER;
@@ -57,6 +58,7 @@ pub(crate) struct Fleet {
     pub(crate) keepers: Vec<Keeper>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) groups: Vec<Group>,
+    pub(crate) shards: Shards,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) programs: Programs,
     pub(crate) file: FleetFile,
@@ -78,6 +80,7 @@ impl Fleet {
             keepers: Vec::new(),
             hosts: hosts(),
             groups: Vec::new(),
+            shards: Shards::default(),
             proxies: Vec::new(),
             programs: Programs::given(),
             file: FleetFile::default(),
@@ -86,6 +89,7 @@ impl Fleet {
         };
         fleet.nodes.iter_mut().for_each(Node::start);
         fleet.start_groups();
+        fleet.shards = Shards::start(&fleet.hosts, &fleet.programs);
         fleet.nodes.iter_mut().for_each(Node::wait_ready);
         let password = format!(">{PASSWORD}");
         let words = [
@@ -211,6 +215,7 @@ impl Fleet {
         for group in &self.groups {
             self.file.add(group);
         }
+        self.file.redis_cluster = self.shards.section();
     }
 
     // ---- the operator

@@ -40,6 +40,8 @@ pub(crate) struct FleetFile {
     pub(crate) defaults: Section,
     pub(crate) pools: BTreeMap<String, PoolSection>,
     pub(crate) groups: BTreeMap<String, GroupSection>,
+    /// Its section, which never changes.
+    pub(crate) redis_cluster: String,
 }
 
 impl FleetFile {
@@ -96,7 +98,7 @@ impl FleetFile {
             let first = format!("instances = [{}]\n", instances.join(", "));
             put_section(&mut text, &format!("groups.{name}"), &first, &group.section);
         }
-        text
+        text + "\n" + &self.redis_cluster
     }
 }
 

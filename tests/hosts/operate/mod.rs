@@ -19,6 +19,7 @@ mod proxy_starts;
 mod releases;
 mod run;
 mod server;
+mod shards;
 mod steps;
 mod tally;
 mod todo;

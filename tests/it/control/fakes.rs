@@ -377,6 +377,7 @@ impl Shared {
             release: ServerRelease::redis("7.0.15"),
             role: if replica { Role::Replica } else { Role::Primary },
             takes_writes: false,
+            cluster_enabled: false,
             lineage: Some(primary.unwrap_or(instance).lineage.clone()),
             second_offset: 0,
             primary_offset: 1_000,

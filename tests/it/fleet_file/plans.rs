@@ -99,6 +99,7 @@ impl Cluster {
             &self.state,
             request,
             &Surroundings {
+                seeds: &BTreeMap::new(),
                 seen: &seen,
                 keys: &keys,
                 newcomers: &newcomers,

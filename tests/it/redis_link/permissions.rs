@@ -58,7 +58,17 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     needed.remove("+discard");
     // Options: planned-work.md says what copying users to a new instance needs, splitting.md what looking at keys does,
     // and keeper.md what a keeper does. Without the two for times to live, it is not known which lost keys had expired.
-    for option in ["+acl", "+hpttl", "+pttl", "+replconf", "+scan", "+select", "+unlink"] {
+    // Groups do not need +cluster.
+    for option in [
+        "+acl",
+        "+cluster",
+        "+hpttl",
+        "+pttl",
+        "+replconf",
+        "+scan",
+        "+select",
+        "+unlink",
+    ] {
         needed.remove(option);
     }
     let documented: BTreeSet<String> = manual().split(' ').map(str::to_owned).collect();

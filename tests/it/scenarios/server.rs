@@ -296,6 +296,7 @@ impl Server {
             release: ServerRelease::redis(self.version.clone()),
             role: if replica { Role::Replica } else { Role::Primary },
             takes_writes: false,
+            cluster_enabled: false,
             lineage: Some(self.lineage.clone()),
             second_offset: self.second_offset,
             primary_offset: if self.is_dragonfly() { 0 } else { self.offset },

@@ -102,6 +102,7 @@ pub(super) fn found(core: &mut Core) {
 /// The first `apply`, before any instance was seen.
 fn apply_first(state: &State, request: &str) -> Command {
     let none = Surroundings {
+        seeds: &BTreeMap::new(),
         seen: &BTreeMap::new(),
         keys: &|_| None,
         newcomers: &Newcomers::new(),

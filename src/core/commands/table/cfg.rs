@@ -5,7 +5,7 @@ use crate::core::commands::spec::Run::{List, Plain};
 use crate::core::commands::spec::{Spec, help};
 use crate::core::commands::{
     author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, keeper, lost, metrics, pools,
-    proxies, reads, redis_settings, region, replica, sentinel_write, status, topology,
+    proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, status, topology,
 };
 
 use super::{ROW, cluster, counted};
@@ -269,6 +269,16 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         since: "0.2.0",
         changes: reads::changes,
         run: Plain(reads::reads),
+        ..STATE_ROW
+    },
+    Spec {
+        name: "cfg|redis-cluster",
+        arity: -4,
+        usage: "PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...] [REASON <text>] [CHECK]",
+        summary: "Moves a primary of a Redis Cluster, replaces a node by a spare, or brings a lost majority back.",
+        since: "0.4.0",
+        changes: cluster,
+        run: Plain(redis_cluster::redis_cluster),
         ..STATE_ROW
     },
     Spec {

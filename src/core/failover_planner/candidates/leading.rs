@@ -62,7 +62,7 @@ fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) 
 }
 
 /// What speaks against a replica that has everything which its primary has written. Both have just been asked.
-pub(in crate::core::failover_planner) fn fault_beside(replica: &Facts, primary: &Facts) -> Option<Unfit> {
+pub fn fault_beside(replica: &Facts, primary: &Facts) -> Option<Unfit> {
     let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
     let counts = counts.filter(|(has, wanted)| has.offset >= wanted.offset);
     let missing = counts.and_then(|(has, wanted)| MissingKeys::between(has, wanted));

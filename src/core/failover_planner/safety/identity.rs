@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::core::model::{
-    Address, Facts, Group, GroupId, GroupName, Identity, Lineage, Member, Naming, Revision, Role, RunId, Timestamp,
+    Address, Facts, Group, GroupId, GroupName, Identity, Lineage, Member, Naming, RedisCluster, Revision, Role, RunId,
+    Timestamp,
 };
 use crate::core::state::{
     ChangedValue, Happened, OLD_COPIES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State, Zones,
@@ -205,6 +206,9 @@ pub(in crate::core::failover_planner) fn evidence(
     member: &Member,
     facts: &Facts,
 ) -> Option<Arc<str>> {
+    if facts.cluster_enabled {
+        return Some(format!("it {}", RedisCluster::NO_GROUP).into());
+    }
     if let Some(other) = elsewhere.address(group.id, address) {
         return Some(format!("its address belongs to group '{other}'").into());
     }

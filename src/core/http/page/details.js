@@ -2,6 +2,7 @@
 
 import { author, drainProgress, history, hostTable, memory } from './fleet.js';
 import { h, link, missing, section, state, table, time } from './elements.js';
+import { redisCluster } from './redis_clusters.js';
 import { HEALTH, address, count, hostOf, kindOfSwitch, lostWrites, moment, size, span } from './words.js';
 
 // The paths about one thing. Its name is in the query: browsers and proxies change paths in which it has dots or a slash.
@@ -30,6 +31,8 @@ export function group(answers, now, name) {
   const answer = answers.get(about.group(name));
   const one = answer?.value;
   if (!one) return [title('Group', name), answer?.status === 404 ? h('p', null, 'There is no such group.') : missing(answer)];
+  // Groups and Redis Clusters share their names.
+  if (one['redis-cluster']) return redisCluster(one, answers.get(about.past(name)), now);
   const servers = one.servers.map((row) =>
     h('li', { key: `${row.pool} ${row.server}` }, row.server, ' of pool ', link('pool', row.pool)),
   );

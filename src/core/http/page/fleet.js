@@ -1,6 +1,7 @@
 // The whole fleet: what is urgent stands first.
 
 import { begin, fold, h, link, missing, section, state, table, time } from './elements.js';
+import { redisClusters } from './redis_clusters.js';
 import { address, count, hostOf, kindOfSwitch, percent, readable, size, span, utc } from './words.js';
 
 // What a problem or a note is about, by its kind. The names of groups that are not ok are in `attention`.
@@ -54,6 +55,7 @@ export function fleet(answers, now) {
       ),
     work(status, answers.get('v1/changes'), now),
     pools(status),
+    redisClusters(status),
     regions(status),
     zones(status),
     hosts(status),
@@ -65,6 +67,7 @@ export function fleet(answers, now) {
 
 // Links to what a problem or a note is about, each with a reason where one is known.
 function subjects(status, { kind, names = [] }) {
+  if (/^(redis-)?cluster-/.test(kind)) return names.map((name) => [name, link('group', name)]);
   switch (ABOUT[kind]) {
     case 'attention':
       return status.attention.filter((row) => row.health === kind).map((row) => [row.name, link('group', row.name), row.reason]);
@@ -116,7 +119,7 @@ function work(status, answer, now) {
   const changes = answer?.value;
   const title = 'Work in progress';
   if (!changes) return section(title, missing(answer));
-  const { drains, balance, splits = [], groups = [], unused = [] } = changes;
+  const { drains, balance, splits = [], groups = [], unused = [], 'redis-clusters': clusters = [] } = changes;
   const wanted = changes['planned-work'];
   const pausedUntil = wanted?.['paused-until'];
   const left = changes['copies-left-ms'];
@@ -139,6 +142,7 @@ function work(status, answer, now) {
         drains.map((drain) => h('li', { key: drain.host }, link('host', drain.host), ' ', drainProgress(drain, now))),
       ),
     balance && h('p', null, `Primaries are spread over hosts: ${balance.left} left to move.`, waits(balance)),
+    ...clusters.map((row) => h('p', null, link('group', row.name), `: ${row.work.join('; ')}.`, waits(row))),
     splits.length > 0 && parting(splits),
     groups.length > 0 && moving(groups),
     unused.length > 0 &&

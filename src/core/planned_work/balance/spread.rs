@@ -7,25 +7,25 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
-use crate::core::model::{Address, GroupId};
+use crate::core::model::Address;
 
-/// A group whose primary can move.
+/// A group, or a shard, whose primary can move.
 #[derive(Clone, Debug)]
-pub(super) struct Movable {
-    pub(super) group: GroupId,
+pub(super) struct Movable<K> {
+    pub(super) group: K,
     pub(super) primary: Address,
     /// The replicas that could take over, the best first.
     pub(super) others: Vec<Address>,
 }
 
 /// Where primaries move from, and to.
-pub(super) type Moved = BTreeMap<GroupId, (Address, Address)>;
+pub(super) type Moved<K> = BTreeMap<K, (Address, Address)>;
 /// How many primaries each host has.
 type Counts = BTreeMap<IpAddr, u64>;
 
 /// The hosts while groups change places.
-struct Hosts<'a> {
-    movable: &'a [Movable],
+struct Hosts<'a, K> {
+    movable: &'a [Movable<K>],
     /// Where the primary of each movable group is now.
     places: Vec<Address>,
     /// The movable groups of each host.
@@ -37,11 +37,11 @@ struct Hosts<'a> {
 }
 
 /// The groups that move, and the primaries of each host afterwards. `counts` has all that there are, also those that cannot move.
-pub(super) fn spread<'a>(
-    movable: &'a [Movable],
+pub(super) fn spread<'a, K: Ord + Clone>(
+    movable: &'a [Movable<K>],
     mut counts: Counts,
     zone: impl Fn(IpAddr) -> &'a str,
-) -> (Moved, Counts) {
+) -> (Moved<K>, Counts) {
     for replica in movable.iter().flat_map(|group| &group.others) {
         counts.entry(replica.ip).or_default();
     }
@@ -62,11 +62,11 @@ pub(super) fn spread<'a>(
     while hosts.even_out() {}
     let places = movable.iter().zip(hosts.places);
     let moved = places.filter(|(group, place)| group.primary != *place);
-    let moved = moved.map(|(group, place)| (group.group, (group.primary, place)));
+    let moved = moved.map(|(group, place)| (group.group.clone(), (group.primary, place)));
     (moved.collect(), hosts.counts)
 }
 
-impl Hosts<'_> {
+impl<K> Hosts<'_, K> {
     /// Moves groups along one path; returns whether there was one.
     fn even_out(&mut self) -> bool {
         let mut fullest: Vec<(u64, IpAddr)> = self.counts.iter().map(|(host, count)| (*count, *host)).collect();
@@ -117,7 +117,11 @@ impl Hosts<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::spread;
+    use super::{Address, IpAddr};
+
+    type Movable = super::Movable<u64>;
+    type Moved = super::Moved<u64>;
 
     fn address(host: u8) -> Address {
         let ip = IpAddr::from([10, 1, 0, host]);
@@ -126,7 +130,7 @@ mod tests {
 
     fn group(id: u64, host: u8, others: &[u8]) -> Movable {
         Movable {
-            group: GroupId(id),
+            group: id,
             primary: address(host),
             others: others.iter().map(|host| address(*host)).collect(),
         }
@@ -210,7 +214,7 @@ mod tests {
                 let mut moved = Moved::new();
                 for (group, number) in groups.iter().zip(&choices) {
                     if let Some(other) = group.others.get(choice % number) {
-                        moved.insert(group.group, (group.primary, *other));
+                        moved.insert(group.group.clone(), (group.primary, *other));
                     }
                     choice /= number;
                 }

@@ -65,14 +65,22 @@ impl PlannedRow for BalanceRow {
 
 /// What is on record; `None` if no primary is left to move.
 pub(in crate::core::planned_work) fn balance_row(state: &State) -> Option<BalanceRow> {
-    let (_, first) = state.wishes().next()?;
+    let shards = || {
+        let wishes = state.redis_clusters().flat_map(|cluster| cluster.work.wishes.values());
+        wishes.filter(|wish| wish.spreads)
+    };
+    let of_group = state
+        .wishes()
+        .next()
+        .map(|(_, wish)| (wish.until, wish.reason.to_string()));
+    let (until_ms, reason) = of_group.or_else(|| Some((shards().next()?.until, String::new())))?;
     let region = state
         .wishes()
         .find_map(|(group, wish)| region_left(state, group, wish.to));
     Some(BalanceRow {
-        left: state.wishes().count() as u64,
-        until_ms: first.until,
-        reason: first.reason.to_string(),
+        left: (state.wishes().count() + shards().count()) as u64,
+        until_ms,
+        reason,
         region: region.unwrap_or_default().to_owned(),
         ..BalanceRow::default()
     })
@@ -88,6 +96,15 @@ impl PlannedWatch {
         let groups: BTreeSet<GroupId> = wishes.chain(self.last_wishes.keys().copied()).collect();
         let mut reasons = fleet.proxies_against(&groups);
         let may_move = reasons.is_empty();
+        let clusters = fleet.state.redis_clusters();
+        for cluster in clusters.filter(|cluster| cluster.work.wishes.values().any(|wish| wish.spreads)) {
+            let picture = fleet
+                .seen
+                .redis_cluster(&cluster.name)
+                .filter(|picture| picture.waits_ms > 0);
+            let waits = picture.iter().flat_map(|picture| &picture.waits);
+            waits.for_each(|why| reasons.add(&cluster.name, why));
+        }
         let (mut ended, mut ready) = (BTreeMap::new(), Vec::new());
         for (group, wish) in fleet.state.wishes() {
             if is_over(group, wish, fleet.times) {

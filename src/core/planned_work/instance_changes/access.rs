@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::core::model::{Address, Group, Password};
+use crate::core::model::{Address, Group, GroupConfig, Password};
 use crate::core::planned_work::setting_value;
 use crate::core::resp::Reply;
 
@@ -18,6 +18,24 @@ const USER_RIGHTS: &str = "+acl|list +acl|setuser +acl|save";
 const UNCOMPARED_RULE: &str = "sanitize-payload";
 /// Redis before 6.2 has no rules for channels: all users may use all of them.
 const ALL_CHANNELS: &str = "&*";
+
+/// The group, or the shard of a Redis Cluster, that an instance joins.
+#[derive(Clone, Copy)]
+pub struct Joined<'a> {
+    pub config: &'a GroupConfig,
+    pub primary: Address,
+    pub has_replicas: bool,
+}
+
+impl<'a> From<&'a Group> for Joined<'a> {
+    fn from(group: &'a Group) -> Self {
+        Self {
+            config: &group.config,
+            primary: group.primary,
+            has_replicas: group.replicas().next().is_some(),
+        }
+    }
+}
 
 /// Who may log in at an instance and as whom it replicates, as far as the nodes may read that.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -118,7 +136,7 @@ impl Access {
 
     /// The login by which replicas copy this instance, which follows as they do: its own; none where it asks for none.
     /// `None` if that is not known.
-    fn replica_login(&self, group: &Group) -> Option<(String, Password)> {
+    fn replica_login(&self, group: Joined<'_>) -> Option<(String, Password)> {
         let user = self.replica_user.clone().unwrap_or_default();
         match &self.replica_password {
             Some(password) if !password.is_none() && (self.asks_login || !user.is_empty()) => {
@@ -130,8 +148,8 @@ impl Access {
     }
 
     /// The password of the default user, as far as it is known. The nodes know their own.
-    fn clients_password(&self, group: &Group) -> Option<Password> {
-        let config = &group.config;
+    fn clients_password(&self, group: Joined<'_>) -> Option<Password> {
+        let config = group.config;
         let is_default = config.auth_user.is_empty() || config.auth_user == DEFAULT_USER;
         let own = Some(&config.auth_pass).filter(|_| is_default);
         let known = self.password.iter().chain(own).find(|password| !password.is_none());
@@ -195,7 +213,12 @@ fn rules(text: &str) -> Vec<&str> {
 }
 
 /// What speaks against an instance that is to join the group of `primary`, or else what it lacks.
-pub(super) fn admission(group: &Group, primary: &Access, newcomer: &Access) -> Result<Admission, Vec<String>> {
+pub(super) fn admission<'a>(
+    group: impl Into<Joined<'a>>,
+    primary: &Access,
+    newcomer: &Access,
+) -> Result<Admission, Vec<String>> {
+    let group = group.into();
     let mut faults = tls_faults(group, primary, newcomer);
     let mut requests: Vec<Vec<String>> = Vec::new();
     let address = group.primary;
@@ -243,7 +266,7 @@ pub(super) fn admission(group: &Group, primary: &Access, newcomer: &Access) -> R
             "it refuses the user {user}, by which replicas log in ({refusal}): create it there, as on the primary {address}"
         ));
     }
-    let has_source = group.replicas().next().is_some() || primary.replica_login(group).is_some();
+    let has_source = group.has_replicas || primary.replica_login(group).is_some();
     let is_unread = primary.replica_password.is_none();
     if !has_source && !is_unread && newcomer.replica_password.as_ref().is_none_or(Password::is_none) {
         faults.push(format!(
@@ -264,7 +287,7 @@ pub(super) fn admission(group: &Group, primary: &Access, newcomer: &Access) -> R
 }
 
 /// An instance is published by one port. Its clients and its replicas connect there by TLS, or all without.
-fn tls_faults(group: &Group, primary: &Access, newcomer: &Access) -> Vec<String> {
+fn tls_faults(group: Joined<'_>, primary: &Access, newcomer: &Access) -> Vec<String> {
     let mut faults = Vec::new();
     let uses_tls = group.config.tls;
     if newcomer.replicates_by_tls.is_some_and(|by_tls| by_tls != uses_tls) {
@@ -285,7 +308,13 @@ fn tls_faults(group: &Group, primary: &Access, newcomer: &Access) -> Vec<String>
 
 impl Admission {
     /// What an instance lacks to copy `source`, one of the group. The error says why the nodes cannot give it that.
-    pub fn new(group: &Group, primary: &Access, source: &Access, newcomer: &Access) -> Result<Self, String> {
+    pub fn new<'a>(
+        group: impl Into<Joined<'a>>,
+        primary: &Access,
+        source: &Access,
+        newcomer: &Access,
+    ) -> Result<Self, String> {
+        let group = group.into();
         let mut admission = admission(group, primary, newcomer).map_err(|faults| faults.join("; "))?;
         // Its own login stays where that of the source is not known.
         if let Some((user, password)) = source.replica_login(group) {

@@ -8,7 +8,7 @@ use super::follows;
 use crate::core::defects::{self, Mutation};
 use crate::core::detection::{databases, refuses_this_node, says_full, unknown_because};
 use crate::core::failover_planner::Elsewhere;
-use crate::core::model::{Address, Facts, Group, Joining, Role, ServerRelease, Sighting};
+use crate::core::model::{Address, Facts, Group, Joining, RedisCluster, Role, ServerRelease, Sighting};
 use crate::core::state::{NewMembers, State};
 use crate::core::text::{count, data_size};
 
@@ -203,6 +203,9 @@ fn faults(
             "it holds {}, and has no run id to recognise its process by: empty it yourself",
             count(facts.keys, "key")
         ));
+    }
+    if facts.cluster_enabled {
+        faults.push(format!("it {}", RedisCluster::NO_GROUP));
     }
     if facts.role == Role::Replica && !follows_group && !facts.is_detached() {
         let (host, port) = (&facts.primary_host, facts.primary_port);

@@ -8,6 +8,7 @@ use crate::core::defects::{self, Mutation};
 use crate::core::model::{Address, Group, GroupId, Instant, Times};
 use crate::core::planned_work::instances::{GroupView, is_dead};
 use crate::core::planned_work::placement::Seen;
+use crate::core::redis_clusters::HostShards;
 use crate::core::state::State;
 
 pub(in crate::core::planned_work) struct Fleet<'a> {
@@ -48,17 +49,18 @@ impl<'a> Fleet<'a> {
     }
 
     /// Whether no instance of a host answers.
-    pub(in crate::core::planned_work) fn is_down(&self, host: IpAddr) -> bool {
+    pub(in crate::core::planned_work) fn is_down(&self, host: IpAddr, shards: &HostShards) -> bool {
         let groups = self
             .state
             .groups_on(host)
             .into_iter()
             .filter_map(|id| self.state.group(id));
-        let mut verdicts = groups.flat_map(|group| {
+        let verdicts = groups.flat_map(|group| {
             let seen = self.seen.sightings(group.id);
             let own = own_on(group, host).map(|(address, _)| seen.get(address).is_some_and(is_dead));
             own.collect::<Vec<bool>>()
         });
+        let mut verdicts = verdicts.chain((shards.nodes > 0).then_some(shards.down == shards.nodes));
         verdicts
             .next()
             .is_some_and(|first| first && verdicts.all(|is_dead| is_dead))

@@ -34,7 +34,7 @@ struct Found {
 }
 
 /// One object, whose changes are found.
-struct Object<'a> {
+pub(super) struct Object<'a> {
     found: &'a mut Found,
     kind: ObjectKind,
     name: &'a str,
@@ -52,7 +52,7 @@ impl Found {
 
 impl Object<'_> {
     /// Notes the value of an option before and after; an empty option is the object itself.
-    fn option(&mut self, option: &str, before: Option<String>, after: Option<String>) {
+    pub(super) fn option(&mut self, option: &str, before: Option<String>, after: Option<String>) {
         let [before, after] = [before, after].map(|value| value.map(|value| shortened(&value, VALUE_BYTES_MAX).into()));
         let change: Change = (self.kind, option.into(), before, after);
         let found = &mut *self.found;
@@ -68,7 +68,7 @@ impl Object<'_> {
     }
 
     /// The same if the texts differ; an empty text is no value.
-    fn text(&mut self, option: &str, before: String, after: String) {
+    pub(super) fn text(&mut self, option: &str, before: String, after: String) {
         if before != after {
             let value = |text: String| (!text.is_empty()).then_some(text);
             self.option(option, value(before), value(after));
@@ -86,6 +86,7 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
         applied: _,
         drains,
         memberships,
+        redis_clusters,
         history: _,
         rollout,
     } = touched;
@@ -177,6 +178,10 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
             (None, None) => {}
         }
     }
+    for name in redis_clusters {
+        let [old, new] = [before, after].map(|state| state.redis_cluster(name.as_str()).map(Arc::as_ref));
+        super::redis_clusters::note(&mut found.of(ObjectKind::RedisCluster, name.as_str()), old, new, now);
+    }
     for name in users {
         let [old, new] = [before, after].map(|state| state.users().get(name.as_str()));
         user(
@@ -247,7 +252,7 @@ fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn texts<T: ToString>(values: impl Iterator<Item = T>) -> String {
+pub(super) fn texts<T: ToString>(values: impl Iterator<Item = T>) -> String {
     let texts: Vec<String> = values.map(|value| value.to_string()).collect();
     texts.join(", ")
 }
@@ -303,7 +308,7 @@ fn group(object: &mut Object<'_>, old: &Group, new: &Group, now: Timestamp) {
 }
 
 /// What the whole fleet or a pool passes on to groups.
-fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSettings, now: Timestamp) {
+pub(super) fn inherited(object: &mut Object<'_>, old: &OwnSettings, new: &OwnSettings, now: Timestamp) {
     if old == new {
         return;
     }

@@ -6,6 +6,7 @@
 mod changes;
 mod misdated;
 mod record;
+mod redis_clusters;
 mod switches;
 
 use std::collections::BTreeSet;
@@ -129,10 +130,12 @@ impl History {
     }
 
     fn shelf(&mut self, record: &HistoryRecord) -> &mut Shelf {
-        let is_of_keepers = |changed: &Changed| changed.values.iter().all(|value| value.kind == ObjectKind::Keeper);
+        let is_seen = |value: &ChangedValue| {
+            value.kind == ObjectKind::Keeper || value.kind == ObjectKind::RedisCluster && record.by.is_none()
+        };
         match &record.what {
             // A faulty link can change them again and again.
-            Happened::Changed(changed) if !is_of_keepers(changed) => &mut self.changes,
+            Happened::Changed(changed) if !changed.values.iter().all(is_seen) => &mut self.changes,
             _ => &mut self.switches,
         }
     }

@@ -74,6 +74,7 @@ named_enum! {
         Cluster = Self::CLUSTER,
         /// A keeper; its name is its address. The nodes decide which groups it passes on.
         Keeper = "keeper",
+        RedisCluster = "redis cluster",
     }
 
     pub fn noun;

@@ -37,6 +37,11 @@ impl State {
         groups.filter(move |group| group.is_on(group.primary, |ip| ip == host))
     }
 
+    /// Whether a host has the primary of a group or of a shard.
+    pub fn has_primaries_on(&self, host: IpAddr) -> bool {
+        self.primaries_on(host).next().is_some() || self.shard_primaries_on(host) > 0
+    }
+
     /// The groups whose primary is to be somewhere else, with their wishes.
     pub fn wishes(&self) -> impl Iterator<Item = (&Arc<Group>, &Arc<PrimaryWish>)> {
         let groups = self.wishes.iter().filter_map(|id| self.group(*id));
@@ -46,7 +51,8 @@ impl State {
     /// Whether there is anything to look at: also instances that have left.
     pub fn has_planned_work(&self) -> bool {
         let is_idle = self.drains.is_empty() && self.memberships.is_empty() && self.wishes.is_empty();
-        !is_idle || self.splits().next().is_some()
+        let spreads = self.redis_clusters().any(|cluster| !cluster.work.wishes.is_empty());
+        !is_idle || spreads || self.splits().next().is_some()
     }
 
     /// The groups that planned work is about: those with an instance on a drained host, those whose primary it took, those whose

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::operate::run::Run;
+use crate::operate::server::Server;
 
 /// A host is drained, rebooted, and given back.
 pub(super) fn drain(run: &mut Run) {
@@ -55,7 +56,9 @@ fn reboot(run: &mut Run, upgrades: bool) {
                 server.stop();
             }
         }
+        run.fleet.shards.on_host(host.ip).for_each(Server::stop);
         run.meanwhile();
+        run.fleet.shards.launch(host.ip, &run.fleet.programs);
         for address in &addresses {
             let has_tls = run
                 .fleet

@@ -11,6 +11,7 @@ mod nodes;
 mod refusals;
 mod regions;
 mod restarts;
+mod shards;
 mod splits;
 
 use super::checks::Kind;
@@ -59,12 +60,15 @@ pub(crate) const ALL: &[Step] = &[
     planned("drain", 3, hosts::drain),
     planned("upgrade", 3, hosts::upgrade),
     planned("restart-agent", 1, hosts::restart_agent),
+    planned("promote-shard", 1, shards::promote),
+    planned("replace-by-spare", 1, shards::replace),
     planned("switch-region", 1, regions::switch),
     planned("switch-back", 2, regions::switch_back),
     planned("restart-nodes", 3, nodes::restart_nodes),
     planned("replace-node", 1, nodes::replace_node),
     planned("restore", 2, nodes::restore),
     accident("takeover", 3, regions::take_over),
+    accident("lost-majority", 2, shards::lose_majority),
     accident("cut-link", 1, regions::cut_link),
     accident("keeper-killed", 1, keepers::kill),
     accident("keeper-emptied", 1, keepers::empty),

@@ -213,7 +213,9 @@ pub(super) fn power_cut(run: &mut Run) {
     run.say("everything loses power".to_owned());
     run.fleet.nodes.iter_mut().for_each(|node| node.process.kill());
     let members = run.fleet.groups.iter_mut().flat_map(|group| &mut group.members);
-    members.for_each(|member| member.process.kill());
+    members
+        .chain(&mut run.fleet.shards.servers)
+        .for_each(|member| member.process.kill());
     run.fleet.nodes.iter_mut().for_each(Node::start);
     run.fleet.nodes.iter_mut().for_each(Node::wait_ready);
     run.meanwhile();
@@ -227,5 +229,6 @@ pub(super) fn power_cut(run: &mut Run) {
         let servers = run.fleet.on_host(host.ip).into_iter();
         let addresses: Vec<SocketAddr> = servers.map(|(group, member)| run.take_away(group, member)).collect();
         run.fleet.launch(&addresses);
+        run.fleet.shards.launch(host.ip, &run.fleet.programs);
     }
 }

@@ -16,6 +16,7 @@ impl TranscriptNode {
     /// No instance answers here.
     pub(super) fn fleet(&mut self, request: &FleetRequest) -> Result<WriteReply, WriteError> {
         let around = Surroundings {
+            seeds: &BTreeMap::new(),
             seen: &BTreeMap::new(),
             keys: &|_| None,
             newcomers: &BTreeMap::new(),

@@ -52,6 +52,7 @@ impl TranscriptNode {
                 Role::Replica
             },
             takes_writes: false,
+            cluster_enabled: false,
             lineage: Some(lineage()),
             second_offset: 0,
             primary_offset: 4096,

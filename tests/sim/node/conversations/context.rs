@@ -10,7 +10,7 @@ use std::time::Duration;
 use cfgserver::core::api::{WriteError, WriteReply};
 use cfgserver::core::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
 use cfgserver::core::keepers::Keepers;
-use cfgserver::core::model::{Address, By, GroupId, HostName, Instant, Sighting, Sightings, Term, Times};
+use cfgserver::core::model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
 use cfgserver::core::proxies::Registry;
 use cfgserver::core::rollout::KnownSettings;
 use cfgserver::core::state::{Command, State};
@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use super::sockets::{Given, ReplyAnswer, Socket};
 use super::wires::{Open, Wires};
 use crate::redis::ConnName;
+use cfgserver::core::redis_clusters::KnownClusters;
 
 /// What a node was when its tasks went on last.
 #[derive(Default)]
@@ -125,13 +126,14 @@ pub(crate) struct Context {
     settings: Mutex<KnownSettings>,
     keepers: Mutex<Keepers>,
     former_clients: Mutex<FormerClients>,
+    redis_clusters: Mutex<KnownClusters>,
     orders: AtomicUsize,
     wishes: Arc<Wishes>,
     wires: Wires,
 }
 
 impl Context {
-    pub(in crate::node) fn new(node: cfgserver::core::model::NodeId) -> Arc<Self> {
+    pub(in crate::node) fn new(node: NodeId) -> Arc<Self> {
         let wishes = Arc::<Wishes>::default();
         Arc::new(Self {
             moment: Mutex::default(),
@@ -139,6 +141,7 @@ impl Context {
             settings: Mutex::default(),
             keepers: Mutex::default(),
             former_clients: Mutex::default(),
+            redis_clusters: Mutex::default(),
             orders: AtomicUsize::new(0),
             wires: Wires {
                 node,
@@ -202,6 +205,14 @@ impl LeaderContext for Context {
 
     fn keepers(&self) -> MutexGuard<'_, Keepers> {
         self.keepers.lock().unwrap()
+    }
+
+    fn node(&self) -> NodeId {
+        self.wires.node
+    }
+
+    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters> {
+        self.redis_clusters.lock().unwrap()
     }
 
     fn former_clients(&self) -> MutexGuard<'_, FormerClients> {

@@ -1,0 +1,137 @@
+//! Gives the orders of a step to nodes of a Redis Cluster.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use tracing::{info, warn};
+
+use crate::core::conversations::drain::read_settings;
+use crate::core::conversations::standing::may_act_on;
+use crate::core::conversations::{ASK_LIMIT, Fence, LeaderContext, OrderError, Request, access, all, give_way};
+use crate::core::model::{Address, Age, Facts, GroupConfig, InstanceLogin, Instant, PromotionKind, RedisCluster, Term};
+use crate::core::planned_work::{Admission, Joined};
+use crate::core::redis_clusters::{ClusterOrder, OrderKind};
+use crate::core::resp::request;
+use crate::core::state::State;
+
+/// An order that is later goes by a picture that may be wrong by now, and a promotion could outlast its place on record.
+const PICTURE_MS_MAX: Age = 4_000;
+
+/// The orders of one step. They are written only while the record is the one that the step was planned on, or has made.
+pub(super) struct Orders<'a> {
+    pub(super) context: &'a dyn LeaderContext,
+    pub(super) term: Term,
+    pub(super) cluster: &'a RedisCluster,
+    pub(super) config: &'a GroupConfig,
+    /// When the step was planned.
+    pub(super) planned_at: Instant,
+    /// Whether an order may have reached its node.
+    pub(super) was_sent: AtomicBool,
+}
+
+impl Orders<'_> {
+    fn login(&self, address: Address) -> InstanceLogin {
+        InstanceLogin::new(address, self.config)
+    }
+
+    /// What speaks against orders that the picture does not show: another cluster of cfgserver acts, or clients could not log in at
+    /// the next primary.
+    pub(super) async fn against(&self, orders: &[ClusterOrder]) -> Option<String> {
+        let logins = orders.iter().map(|order| self.login(order.address)).collect();
+        if !orders.is_empty() && !may_act_on(self.context, || logins).await {
+            return Some(format!("cfgserver {}", self.context.state().header().standing));
+        }
+        let (order, primary) = orders.iter().find_map(|order| match order.kind {
+            OrderKind::Promote {
+                kind: PromotionKind::Planned,
+                primary,
+            } => Some((order, primary)),
+            _ => None,
+        })?;
+        let settings = read_settings(self.context, vec![self.login(order.address), self.login(primary)]).await;
+        let why = settings.get(&order.address)?.lacks_users(settings.get(&primary)?)?;
+        Some(format!("{} {why}", order.address))
+    }
+
+    /// Gives all orders at the same time. The error is the first failure, for people.
+    pub(super) async fn give(&self, orders: &[ClusterOrder]) -> Result<(), String> {
+        let given = orders.iter().map(|order| async move {
+            let (name, address, what) = (&self.cluster.name, order.address, &order.kind);
+            let done = self.give_one(order).await;
+            match &done {
+                Ok(()) => info!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, "order given"),
+                Err(error) => warn!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, error, "order failed"),
+            }
+            done.map_err(|error| format!("{what} at {address} failed: {error}"))
+        });
+        let given: Vec<Result<(), String>> = all(given).await;
+        given.into_iter().collect()
+    }
+
+    async fn give_one(&self, order: &ClusterOrder) -> Result<(), String> {
+        let admission = match order.kind {
+            OrderKind::Join { primary, .. } => {
+                let joined = Joined {
+                    config: self.config,
+                    primary,
+                    has_replicas: true,
+                };
+                access::admission(self.context, joined, order.address, primary).await?
+            }
+            _ => Admission::default(),
+        };
+        let words = |words: &Vec<String>| words.iter().cloned().map(Bytes::from).collect::<Request>();
+        let admitted: Vec<Request> = admission.requests.iter().map(words).collect();
+        let saved = admission.saves_users.then(|| request(["ACL", "SAVE"]));
+        // Each on a connection of its own: a new password ends the login of the one before.
+        for requests in [admitted, Vec::from_iter(saved)]
+            .iter()
+            .filter(|requests| !requests.is_empty())
+        {
+            self.send(order, requests).await.map_err(|error| error.to_string())?;
+        }
+        if !admission.requests.is_empty() {
+            // Without a configuration file the spare has its passwords until its next start.
+            _ = self.send(order, &[request(["CONFIG", "REWRITE"])]).await;
+        }
+        match self.send(order, &[words(&order.kind.words())]).await {
+            // Redis 7.2 and later tell each other whom they have forgotten.
+            Err(OrderError::Refused(why))
+                if matches!(order.kind, OrderKind::Forget(_)) && why.contains("Unknown node") =>
+            {
+                Ok(())
+            }
+            sent => sent.map_err(|error| error.to_string()),
+        }
+    }
+
+    async fn send(&self, order: &ClusterOrder, requests: &[Request]) -> Result<(), OrderError> {
+        let context = self.context;
+        let is_wanted = |state: &State, facts: &Facts| {
+            let known = state.redis_cluster(self.cluster.name.as_str());
+            let is_present = known.is_some_and(|known| known.version == self.cluster.version);
+            let is_fresh = context.now().since(self.planned_at) <= PICTURE_MS_MAX;
+            is_present
+                && is_fresh
+                && order.kind.fits(facts)
+                && state.forbids_orders(self.cluster, context.times().wall).is_none()
+        };
+        let fence = Fence {
+            context,
+            process: &order.process,
+            is_wanted: &is_wanted,
+            limit: Fence::ORDER_LIMIT,
+        };
+        let opened = context
+            .links()
+            .open_beside(self.login(order.address), self.term, ASK_LIMIT)
+            .await;
+        if let Err(OrderError::Replaced { others, generation }) = &opened {
+            give_way(context, others.clone(), *generation).await;
+        }
+        let sent = fence.configure(opened?.as_mut(), requests).await;
+        let was_held = matches!(sent, Err(OrderError::LeaseLost | OrderError::OtherProcess { .. }));
+        self.was_sent.fetch_or(!was_held, Ordering::Relaxed);
+        sent
+    }
+}

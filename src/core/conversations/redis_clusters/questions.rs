@@ -1,0 +1,242 @@
+//! Asks all nodes of a Redis Cluster, and draws the picture.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::core::conversations::visits::read_info;
+use crate::core::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, all};
+use crate::core::detection::{
+    connection_ages, explained, has_open_migration, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+};
+use crate::core::model::{
+    Address, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers, RedisCluster,
+};
+use crate::core::redis_clusters::{ClusterSightings, NoAnswer, draw};
+use crate::core::resp::{Reply, request};
+
+/// Longest wait for a node: a silent one holds up the picture of all others.
+const LIMIT: Duration = Duration::from_millis(800);
+const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
+/// How often addresses that the answers name are asked in one round.
+const ROUNDS_MAX: usize = 3;
+
+/// The connections to the nodes of one Redis Cluster, and what they have answered.
+pub(super) struct Questions {
+    pub(super) config: GroupConfig,
+    pub(super) sightings: ClusterSightings,
+    connections: BTreeMap<Address, Box<dyn QuestionConnection>>,
+    /// Where the seeds are, while nodes are missing.
+    seeds: BTreeSet<Address>,
+}
+
+type Asked<T> = (Address, Option<Box<dyn QuestionConnection>>, T);
+
+impl Questions {
+    pub(super) fn new(config: GroupConfig, sightings: ClusterSightings) -> Self {
+        Self {
+            config,
+            sightings,
+            connections: BTreeMap::new(),
+            seeds: BTreeSet::new(),
+        }
+    }
+
+    /// Whether a node has stopped answering, or replies otherwise to `CLUSTER INFO` than it did. That costs a node next to nothing.
+    pub(super) async fn has_news(&mut self) -> bool {
+        let sightings = &self.sightings;
+        let asked = std::mem::take(&mut self.connections).into_iter();
+        let asked = asked.map(|(address, mut connection)| async move {
+            if sightings.answers_at(address).is_none() {
+                return (address, Some(connection), false);
+            }
+            let Ok(replies) = connection.ask(&[request(["CLUSTER", "INFO"])], LIMIT).await else {
+                return (address, None, true);
+            };
+            let info = replies.first().and_then(Reply::as_text).and_then(parse_cluster_info);
+            let is_same = info.is_some_and(|info| sightings.is_unchanged(address, &info));
+            (address, Some(connection), !is_same)
+        });
+        let asked: Vec<Asked<bool>> = all(asked).await;
+        let mut has_news = false;
+        for (address, connection, is_new) in asked {
+            self.connections
+                .extend(connection.map(|connection| (address, connection)));
+            has_news |= is_new;
+        }
+        has_news
+    }
+
+    /// Asks every node everything.
+    pub(super) async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> ClusterPicture {
+        let mut asked = BTreeSet::new();
+        for _ in 0..ROUNDS_MAX {
+            let new: BTreeSet<Address> = self.addresses(cluster).difference(&asked).copied().collect();
+            if new.is_empty() {
+                break;
+            }
+            self.ask(context, &new).await;
+            asked.extend(new);
+        }
+        self.sightings.keep_addresses(&asked);
+        self.connections.retain(|address, _| asked.contains(address));
+        let picture = draw(cluster, &mut self.sightings, context.now());
+        // The next look finds nodes that are back at other addresses.
+        self.seeds = match picture.nodes.values().any(|node| node.missing_ms().is_some()) {
+            true => resolve_seeds(context, &cluster.config.seeds)
+                .await
+                .into_values()
+                .flatten()
+                .flatten()
+                .collect(),
+            false => BTreeSet::new(),
+        };
+        picture
+    }
+
+    /// Where nodes are on record, where they have answered, and where the known ones look for the others.
+    fn addresses(&self, cluster: &RedisCluster) -> BTreeSet<Address> {
+        let known = self.sightings.answering();
+        let known = known.filter(|(_, answers)| cluster.nodes.contains_key(&answers.view.id));
+        let (mut addresses, mut told) = (self.seeds.clone(), BTreeSet::new());
+        for (address, answers) in known {
+            addresses.insert(address);
+            told.extend(answers.view.others.values().filter_map(|line| line.address));
+        }
+        let recorded = cluster.nodes.values().map(|node| node.address);
+        addresses.extend(
+            recorded
+                .chain(cluster.outsiders())
+                .chain(told.into_iter().take(RedisCluster::NODES_MAX)),
+        );
+        addresses
+    }
+
+    /// Asks these addresses everything.
+    pub(super) async fn ask(&mut self, context: &dyn LeaderContext, addresses: &BTreeSet<Address>) {
+        let asked = addresses.iter().map(|address| {
+            let (login, connection) = (
+                InstanceLogin::new(*address, &self.config),
+                self.connections.remove(address),
+            );
+            let last = self.sightings.answers_at(*address);
+            let lists_migrations = last.is_some_and(|last| last.facts.release.lists_migrations());
+            ask_node(context, login, connection, lists_migrations)
+        });
+        let asked: Vec<Asked<_>> = all(asked).await;
+        for (address, connection, answers) in asked {
+            self.connections
+                .extend(connection.map(|connection| (address, connection)));
+            self.sightings.put(address, answers);
+        }
+    }
+}
+
+async fn ask_node(
+    context: &dyn LeaderContext,
+    login: InstanceLogin,
+    kept: Option<Box<dyn QuestionConnection>>,
+    lists_migrations: bool,
+) -> Asked<Result<NodeAnswers, NoAnswer>> {
+    let mut requests: Vec<Request> = vec![
+        request(["INFO"]),
+        request(["CLUSTER", "INFO"]),
+        request(["CLUSTER", "NODES"]),
+        request(["CONFIG", "GET", "cluster-*"]),
+        request(["CLIENT", "LIST", "TYPE", "slave"]),
+    ];
+    requests.extend(lists_migrations.then(|| request(["CLUSTER", "GETSLOTMIGRATIONS"])));
+    let (address, mut kept) = (login.address, kept);
+    loop {
+        let was_kept = kept.is_some();
+        let asked = async {
+            let mut connection = match kept.take() {
+                Some(connection) => connection,
+                None => context.links().open_for_questions(login.clone(), LIMIT).await?,
+            };
+            let replies = connection.ask(&requests, LIMIT).await?;
+            Ok::<_, OrderError>((connection, replies))
+        };
+        match asked.await {
+            Ok((connection, replies)) => {
+                let answers = read(&replies, context.now());
+                // A login that was refused is tried again on the next connection.
+                return (address, answers.is_ok().then_some(connection), answers);
+            }
+            // Servers close idle connections, and those of users whose rights change.
+            Err(OrderError::Link(LinkError::Closed)) if was_kept => {}
+            Err(error) => return (address, None, Err(no_answer(&error))),
+        }
+    }
+}
+
+fn no_answer(error: &OrderError) -> NoAnswer {
+    match error {
+        OrderError::Link(LinkError::Auth(why)) => NoAnswer::Unreadable(format!("refuses the login: {why}").into()),
+        OrderError::Link(LinkError::Protocol(_) | LinkError::OwnWant(_)) | OrderError::Full => {
+            NoAnswer::Unreadable(format!("cannot be asked: {error}").into())
+        }
+        _ => NoAnswer::Missing(format!("does not answer: {error}").into()),
+    }
+}
+
+/// The answers in the replies to the questions of [`ask_node`].
+fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
+    let unreadable = |why: String| NoAnswer::Unreadable(why.into());
+    let text = |place: usize, command: &str, right: &str| match replies.get(place) {
+        Some(Reply::Error(why)) if why.starts_with("NOPERM") => Err(unreadable(format!(
+            "refuses {command}: allow the user of the nodes {right} there"
+        ))),
+        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => Err(unreadable(
+            "asks for a login: set auth-pass in its section of the fleet file".to_owned(),
+        )),
+        Some(Reply::Error(why)) => Err(unreadable(format!("refuses {command}: {}", explained(why)))),
+        reply => reply
+            .and_then(Reply::as_text)
+            .ok_or_else(|| unreadable(format!("replies no text to {command}"))),
+    };
+    text(0, "INFO", "+info")?;
+    let facts = read_info(replies.first()).map_err(unreadable)?;
+    if !facts.cluster_enabled {
+        return Err(NoAnswer::Missing(
+            "is no node of a Redis Cluster: it lacks cluster-enabled yes".into(),
+        ));
+    }
+    let info = parse_cluster_info(text(1, "CLUSTER INFO", "+cluster")?);
+    let info = info.ok_or_else(|| unreadable("its reply to CLUSTER INFO cannot be read".to_owned()))?;
+    let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
+    Ok(NodeAnswers {
+        at,
+        facts: Arc::new(facts),
+        view: view.map_err(|error| unreadable(error.to_string()))?,
+        settings: replies.get(3).map(parse_cluster_settings).unwrap_or_default(),
+        replica_ages: replies.get(4).and_then(connection_ages),
+        migrates: info.migrations > 0 || replies.get(5).is_some_and(has_open_migration),
+        info,
+    })
+}
+
+/// The addresses of each seed, or why it has none.
+pub(super) async fn resolve_seeds(
+    context: &dyn LeaderContext,
+    seeds: &[String],
+) -> BTreeMap<String, Result<Vec<Address>, String>> {
+    let resolved = seeds.iter().map(|seed| async move {
+        let resolve = async {
+            let place = seed.parse::<HostPort>().map_err(|error| error.to_string())?;
+            let ips = match place.ip() {
+                Some(ip) => vec![ip],
+                None => {
+                    let host = HostName::new(&place.host).map_err(|error| error.to_string())?;
+                    context.resolve(&host, RESOLVE_LIMIT).await?
+                }
+            };
+            Ok(ips
+                .into_iter()
+                .filter_map(|ip| Address::new(ip, place.port).ok())
+                .collect())
+        };
+        (seed.clone(), resolve.await)
+    });
+    all(resolved).await
+}

@@ -1,0 +1,38 @@
+//! Redis Clusters: the picture from the answers of their nodes, and the next step of the work that is wanted.
+//!
+//! ```text
+//! answers of all nodes -> sightings -> picture -> next_step -> a change of the record, and orders
+//!                                                   recovery   the majority is lost, or all addresses are new
+//!                                                   primary    a primary moves
+//!                                                   replace    a spare takes the place of a node
+//! ```
+//!
+//! Redis keeps its own failover. There are no tasks: going on after a new leader, and repairing, are both the next step.
+//! What does not live here: how nodes are asked and ordered (`conversations`), and what people are shown (`status`).
+
+mod hosts;
+mod next_step;
+mod picture;
+mod primary;
+mod recovery;
+mod replace;
+mod requests;
+mod scene;
+mod sightings;
+mod spares;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub(in crate::core) mod testing;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub use hosts::{HostShards, Pictures};
+pub use next_step::{ClusterOrder, ClusterStep, Next, OrderKind, next_step};
+pub use picture::{draw, known_nodes};
+pub use primary::{Purpose, reasons, successors};
+pub use recovery::{Witnesses, lost_nodes, strayed_replicas};
+pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request};
+pub use scene::ClusterScene;
+pub use sightings::{ClusterSightings, KnownClusters, NoAnswer};
+pub use spares::{choose_spare, spare_fault};

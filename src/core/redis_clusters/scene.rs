@@ -1,0 +1,116 @@
+//! Everything that a decision about one Redis Cluster goes by.
+
+use crate::core::model::{
+    Address, Age, ClusterPicture, ClusterWork, Mode, PictureNode, PlannedWork, RedisCluster, Times, Timestamp,
+};
+use crate::core::state::State;
+
+#[derive(Clone, Copy)]
+pub struct ClusterScene<'a> {
+    pub state: &'a State,
+    pub cluster: &'a RedisCluster,
+    pub picture: &'a ClusterPicture,
+    /// The log's time is not behind the state.
+    pub times: Times,
+}
+
+impl ClusterScene<'_> {
+    /// A copy of the work, to change.
+    pub(super) fn work(&self) -> ClusterWork {
+        self.cluster.work.clone()
+    }
+
+    pub(super) fn is_drained(&self, address: Address) -> bool {
+        self.state.is_drained(address.ip)
+    }
+
+    /// `cluster-node-timeout` as elections go by it: they never take less than a second.
+    pub(super) fn election_ms(&self) -> Age {
+        self.picture.node_timeout_ms.max(1_000)
+    }
+
+    /// The log's time after so long.
+    pub(super) fn log_time_in(&self, ms: Age) -> Timestamp {
+        Timestamp(self.times.log.0.saturating_add(ms))
+    }
+
+    pub(super) fn since(&self, at: Timestamp) -> Age {
+        self.times.log.0.saturating_sub(at.0)
+    }
+
+    /// Why no order at all is given, not even in an emergency.
+    pub fn forbidden(&self) -> Option<String> {
+        self.state.forbids_orders(self.cluster, self.times.wall)
+    }
+
+    /// Why no planned work is done.
+    pub fn held(&self) -> Option<String> {
+        let is_off = self.state.header().planned_work == PlannedWork::Off;
+        let off = || is_off.then(|| "planned work is off: cfgserver changes resume".to_owned());
+        self.forbidden().or_else(off)
+    }
+
+    /// Why the Redis Cluster is left to itself for now: an order could meet an election of its own.
+    pub fn unrest(&self) -> Option<String> {
+        let picture = self.picture;
+        // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
+        let is_reached_by_others =
+            |node: &PictureNode| !node.is_suspected && node.missing_ms().is_none_or(|ms| ms >= 2 * self.election_ms());
+        if let Some((shard, _, node)) = picture.primaries().find(|(.., node)| !is_reached_by_others(node)) {
+            let what = if node.is_up() {
+                "counts as failed for other nodes"
+            } else {
+                "does not answer"
+            };
+            return Some(format!("{}, the primary of shard {shard}, {what}", node.address));
+        }
+        if !picture.has_majority_without(|_, node| !node.is_up()) {
+            return Some("fewer than a majority of the primaries answer".to_owned());
+        }
+        if !picture.disputed.is_empty() {
+            return Some(format!("two nodes claim slots {}", picture.disputed));
+        }
+        let mut primaries = picture.primaries();
+        if let Some((.., node)) = primaries.find(|(_, id, _)| picture.disagreeing.contains(id)) {
+            return Some(format!(
+                "{} disagrees with other nodes about slots or nodes",
+                node.address
+            ));
+        }
+        let epochs = picture.primaries().filter_map(|(.., node)| node.answers());
+        let mut epochs = epochs.map(|answers| answers.info.current_epoch);
+        epochs
+            .any(|epoch| epoch != self.epoch())
+            .then(|| "an election is open: the nodes have different epochs".to_owned())
+    }
+
+    /// The highest `cluster_current_epoch` of the nodes that answer.
+    pub(super) fn epoch(&self) -> u64 {
+        let epochs = self.picture.answering().map(|(_, answers)| answers.info.current_epoch);
+        epochs.max().unwrap_or(0)
+    }
+
+    /// Why nothing is repaired: that needs the word of every node that is not down.
+    pub(super) fn incomplete(&self) -> Option<String> {
+        let node = self.picture.unknown_node()?;
+        Some(format!("nothing is known of {}", node.address))
+    }
+}
+
+impl State {
+    /// Why a Redis Cluster gets no orders at `wall`.
+    pub fn forbids_orders(&self, cluster: &RedisCluster, wall: Timestamp) -> Option<String> {
+        let is_paused = !matches!(self.header().planned_work.at(wall), PlannedWork::On | PlannedWork::Off);
+        let paused = || is_paused.then(|| "planned work is paused: cfgserver changes resume".to_owned());
+        self.only_observes(cluster).or_else(paused)
+    }
+
+    /// Why a Redis Cluster is left to others, whatever the switch for planned work says.
+    pub fn only_observes(&self, cluster: &RedisCluster) -> Option<String> {
+        if self.config_of(&cluster.config).mode == Mode::Observe {
+            return Some(format!("{} is in mode observe", cluster.name));
+        }
+        self.only_watches()
+            .then(|| format!("cfgserver {}", self.header().standing))
+    }
+}

@@ -1,0 +1,44 @@
+//! Passwords, and users that lack a right.
+
+use std::path::Path;
+
+use super::{NAME, Server, Shards, Writers, expect, plan, spares, status, wait_finding, wait_well, watcher};
+use crate::world::Lab;
+
+#[test]
+fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {
+    let Some(lab) = Lab::open() else { return };
+    let program = Path::new("redis-server");
+    let options = [
+        "requirepass secret-of-carts",
+        "masterauth secret-of-carts",
+        "user watcher on >secret-of-cfgserver +@all ~* &*",
+    ];
+    let shards = Shards::start(&lab, program, Shards::THREE, &options);
+    let mut spare = Server::start(&lab, program, 4, &[options[2]]);
+    let file = lab.secret("password", "secret-of-cfgserver");
+    let login = format!("auth-user = \"watcher\"\nauth-pass = {{ file = {file:?} }}\n");
+    let (node, writers) = (
+        watcher(&lab, &shards, &(login + &spares(&[&spare]))),
+        Writers::start(&shards),
+    );
+    let (code, output) = plan(&lab, &node, &shards.section("other", ""));
+    assert!(code == 1 && output.contains("auth-pass"), "{output}");
+    for words in [&["export", "--format", "toml"][..], &["history", NAME]] {
+        assert!(!expect(&node, words, 0, NAME).contains("secret-of"));
+    }
+
+    let old = shards.servers[1].name();
+    expect(&node, &["redis-cluster", "replace", &old, "--yes"], 0, "is replaced");
+    assert!(spare.says(&["GET", "key"], "NOAUTH"));
+    spare.password = "secret-of-carts".to_owned();
+    assert!(spare.copies(&shards.servers[0]));
+    wait_well(&node, 6);
+
+    shards.servers[2].call(&["ACL", "SETUSER", "watcher", "-cluster"]);
+    wait_finding(&node, "cluster-node-unknown", "+cluster");
+    let problems = status(&node)["problems"].clone();
+    assert_eq!(problems.as_array().unwrap().len(), 1, "{problems}");
+    assert!(problems.to_string().contains(&shards.servers[2].name()));
+    assert_eq!(writers.lost(), 0);
+}
