@@ -15,7 +15,7 @@ use crate::core::failover_planner::host_names::Lookup;
 use crate::core::failover_planner::safety::emptied_primary;
 use crate::core::failover_planner::safety::old_snapshot::Returned;
 use crate::core::failover_planner::stages::no_failover;
-use crate::core::failover_planner::{Action, Order, Scene, keepers, maintenance, repair};
+use crate::core::failover_planner::{Action, Order, Scene, bridges, keepers, maintenance, repair};
 use crate::core::model::{
     Address, Age, Epoch, Facts, Failover, FailoverKind, Fault, HostName, Instant, Revision, Role, RunId, Stage, VoteKey,
 };
@@ -63,6 +63,8 @@ pub struct Memory {
     pub(super) repaired_at: BTreeMap<Address, Instant>,
     /// When replicas could not connect to their keeper.
     pub(super) keeper_refused_at: BTreeMap<Address, Instant>,
+    /// When replicas were sent back to the primary, because they could not connect to their bridge.
+    pub(super) bridge_refused_at: BTreeMap<Address, Instant>,
     /// When members were seen Down last.
     pub(super) down_at: BTreeMap<Address, Instant>,
     /// Candidates that failed, which are left out for a while.
@@ -238,6 +240,7 @@ impl Memory {
         self.orders.retain(|address, _| known(address));
         self.failed_candidates.retain(|address, _| known(address));
         self.repaired_at.retain(|address, _| known(address));
+        self.bridge_refused_at.retain(|address, _| known(address));
         let recent = |lookup: &Lookup| lookup.under_way || now.since(lookup.asked_at) < Self::LOOKUP_MS;
         self.lookups.retain(|_, lookup| recent(lookup));
     }
@@ -357,7 +360,12 @@ impl Memory {
             }
             Action::RefreshInfo => self.info_asked_at = Some(now),
             Action::HandOver(_) => self.offered_at = Some(now),
-            Action::Order { address, run_id, order } => self.ordered(*address, run_id, order, now),
+            Action::Order { address, run_id, order } => {
+                if bridges::sends_back(scene, *address, order) {
+                    self.bridge_refused_at.insert(*address, now);
+                }
+                self.ordered(*address, run_id, order, now);
+            }
         }
     }
 
