@@ -60,6 +60,21 @@ pub(super) async fn admission(
     newcomer: Address,
     source: Address,
 ) -> Result<Admission, String> {
+    try_admission(context, group, newcomer, source).await?
+}
+
+/// Why an instance could not join; `None` also if it or the primary does not answer.
+pub(super) async fn refusal(context: &dyn LeaderContext, group: Joined<'_>, newcomer: Address) -> Option<String> {
+    try_admission(context, group, newcomer, group.primary).await.ok()?.err()
+}
+
+/// The outer error is an instance that does not answer.
+async fn try_admission(
+    context: &dyn LeaderContext,
+    group: Joined<'_>,
+    newcomer: Address,
+    source: Address,
+) -> Result<Result<Admission, String>, String> {
     let (primary, of_newcomer) = join(of(context, group, group.primary), of(context, group, newcomer)).await;
     let (primary, mut of_newcomer) = (primary?, of_newcomer?);
     let login = InstanceLogin::new(newcomer, group.config);
@@ -68,7 +83,7 @@ pub(super) async fn admission(
         true => primary.clone(),
         false => of(context, group, source).await?,
     };
-    Admission::new(group, &primary, &of_source, &of_newcomer)
+    Ok(Admission::new(group, &primary, &of_source, &of_newcomer))
 }
 
 async fn of(context: &dyn LeaderContext, group: Joined<'_>, address: Address) -> Result<Access, String> {

@@ -24,6 +24,8 @@ pub struct ClusterPicture {
     pub open_ms: Age,
     /// What answers at the addresses of spares and of retired nodes, or why nothing does.
     pub outside: BTreeMap<Address, Result<Arc<NodeAnswers>, Arc<str>>>,
+    /// Spares that cannot get the logins of the primaries, each with the reason.
+    pub unadmitted: BTreeMap<Address, String>,
     /// The longest `cluster-node-timeout` of its nodes.
     pub node_timeout_ms: Age,
     /// What the next step waits for. Only the leader knows that.

@@ -32,6 +32,9 @@ pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<Sha
     if scene.cluster.work.is_retired(&view.id) {
         return Some("was replaced under its present id: CLUSTER RESET HARD there".to_owned());
     }
+    if let Some(why) = scene.picture.unadmitted.get(&address) {
+        return Some(format!("cannot join: {why}"));
+    }
     match shard {
         Some(shard) => unfit_for(scene, answers, shard),
         None => {

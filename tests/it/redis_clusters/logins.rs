@@ -15,11 +15,12 @@ fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {
         "user watcher on >secret-of-cfgserver +@all ~* &*",
     ];
     let shards = Shards::start(&lab, program, Shards::THREE, &options);
-    let mut spare = Server::start(&lab, program, 4, &[options[2]]);
+    let open = Server::start(&lab, program, 4, &[options[2]]);
+    let mut spare = Server::start(&lab, program, 5, &["requirepass another-secret", options[2]]);
     let file = lab.secret("password", "secret-of-cfgserver");
     let login = format!("auth-user = \"watcher\"\nauth-pass = {{ file = {file:?} }}\n");
     let (node, writers) = (
-        watcher(&lab, &shards, &(login + &spares(&[&spare]))),
+        watcher(&lab, &shards, &(login + &spares(&[&open, &spare]))),
         Writers::start(&shards),
     );
     let (code, output) = plan(&lab, &node, &shards.section("other", ""));
@@ -29,8 +30,10 @@ fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {
     }
 
     let old = shards.servers[1].name();
+    let by_open = ["redis-cluster", "replace", &old, "--by", &open.name(), "--yes"];
+    expect(&node, &by_open, 1, "lets everybody in");
+    assert!(status(&node)["spares"].to_string().contains("lets everybody in"));
     expect(&node, &["redis-cluster", "replace", &old, "--yes"], 0, "is replaced");
-    assert!(spare.says(&["GET", "key"], "NOAUTH"));
     spare.password = "secret-of-carts".to_owned();
     assert!(spare.copies(&shards.servers[0]));
     wait_well(&node, 6);

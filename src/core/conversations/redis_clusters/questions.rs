@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::core::conversations::visits::read_info;
-use crate::core::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, all};
+use crate::core::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, access, all};
 use crate::core::detection::{
     connection_ages, explained, has_open_migration, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
 use crate::core::model::{
-    Address, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers, RedisCluster,
+    Address, Age, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers, RedisCluster,
 };
+use crate::core::planned_work::Joined;
 use crate::core::redis_clusters::{ClusterSightings, NoAnswer, draw};
 use crate::core::resp::{Reply, request};
 
@@ -20,6 +21,8 @@ const LIMIT: Duration = Duration::from_millis(800);
 const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
 /// How often addresses that the answers name are asked in one round.
 const ROUNDS_MAX: usize = 3;
+/// For so long the logins of an idle spare that fitted are not read again: that takes four connections.
+const ADMITTED_MS: Age = 60_000;
 
 /// The connections to the nodes of one Redis Cluster, and what they have answered.
 pub(super) struct Questions {
@@ -28,6 +31,8 @@ pub(super) struct Questions {
     connections: BTreeMap<Address, Box<dyn QuestionConnection>>,
     /// Where the seeds are, while nodes are missing.
     seeds: BTreeSet<Address>,
+    /// When the logins of each spare were last found to fit.
+    admitted: BTreeMap<Address, Instant>,
 }
 
 type Asked<T> = (Address, Option<Box<dyn QuestionConnection>>, T);
@@ -39,6 +44,7 @@ impl Questions {
             sightings,
             connections: BTreeMap::new(),
             seeds: BTreeSet::new(),
+            admitted: BTreeMap::new(),
         }
     }
 
@@ -80,7 +86,8 @@ impl Questions {
         }
         self.sightings.keep_addresses(&asked);
         self.connections.retain(|address, _| asked.contains(address));
-        let picture = draw(cluster, &mut self.sightings, context.now());
+        let mut picture = draw(cluster, &mut self.sightings, context.now());
+        picture.unadmitted = self.unadmitted(context, cluster, &picture).await;
         // The next look finds nodes that are back at other addresses.
         self.seeds = match picture.nodes.values().any(|node| node.missing_ms().is_some()) {
             true => resolve_seeds(context, &cluster.config.seeds)
@@ -92,6 +99,42 @@ impl Questions {
             false => BTreeSet::new(),
         };
         picture
+    }
+
+    /// The spares that could not get the logins of the primaries, each with the reason.
+    async fn unadmitted(
+        &mut self,
+        context: &dyn LeaderContext,
+        cluster: &RedisCluster,
+        picture: &ClusterPicture,
+    ) -> BTreeMap<Address, String> {
+        let replacing = cluster.work.replacing.as_ref();
+        let joins = |address: &Address| replacing.is_some_and(|replacing| replacing.spare_address == *address);
+        self.admitted
+            .retain(|address, at| picture.at.since(*at) < ADMITTED_MS && !joins(address));
+        let primaries = picture.primaries().filter(|(.., node)| node.is_up());
+        let is_other = |shard| replacing.is_none_or(|replacing| replacing.shard != shard);
+        let Some((.., primary)) = primaries.min_by_key(|(shard, ..)| is_other(*shard)) else {
+            return BTreeMap::new();
+        };
+        let joined = Joined {
+            config: &self.config,
+            primary: primary.address,
+            has_replicas: true,
+        };
+        let due = picture.outside.iter().filter(|(address, answers)| {
+            !self.admitted.contains_key(address) && answers.as_ref().is_ok_and(|answers| answers.view.others.is_empty())
+        });
+        let asked = due.map(|(address, _)| async move { (*address, access::refusal(context, joined, *address).await) });
+        let asked: Vec<(Address, Option<String>)> = all(asked).await;
+        let mut unadmitted = BTreeMap::new();
+        for (address, refusal) in asked {
+            match refusal {
+                Some(why) => _ = unadmitted.insert(address, why),
+                None => _ = self.admitted.insert(address, picture.at),
+            }
+        }
+        unadmitted
     }
 
     /// Where nodes are on record, where they have answered, and where the known ones look for the others.
