@@ -139,7 +139,7 @@ impl Wanted {
         }
         let known = |name: &String| Mutation::ALL.iter().any(|mutation| *name == format!("{mutation:?}"));
         if wanted.name.as_ref().is_some_and(|name| !known(name)) {
-            return Err("src/mutation.rs names them all");
+            return Err("src/core/defects.rs names them all");
         }
         Ok(wanted)
     }

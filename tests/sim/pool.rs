@@ -34,9 +34,10 @@ pub(crate) struct RingProxy {
     runs: Option<Runs>,
     /// It restarts.
     starts_at: u64,
-    /// Its host is away, or its agent stands still. Before its first report no node knows it; a real agent reports within a second.
+    /// Its host is away, or its agent stands still.
     away_until: u64,
-    has_reported: bool,
+    /// Most nodes have saved it. Until then its agent works: no leader can wait for a proxy that only a lost node has heard of.
+    is_known: bool,
     /// Its agent reports, and cannot restart it: the disk is full, or the new file is refused.
     stuck_until: u64,
 }
@@ -107,12 +108,12 @@ impl Simulation {
             // Most splits end after the faults.
             let longest_ms = if self.core.quiet { 2_500 } else { 8_000 };
             let until = now + self.core.chance.within(500, longest_ms);
-            if known.has_reported && self.core.chance.permille(500) {
+            if known.is_known && self.core.chance.permille(500) {
                 known.away_until = until;
                 self.core.coverage.mark("agent: away");
                 return;
             }
-            if known.has_reported {
+            if known.is_known {
                 known.stuck_until = until;
                 self.core.coverage.mark("agent: cannot restart the proxy");
             }
@@ -163,7 +164,9 @@ impl Simulation {
             requests: BTreeMap::new(),
         };
         if known.starts_at <= now {
-            known.has_reported = true;
+            let running = self.nodes.iter().filter(|node| node.running);
+            let saving = running.filter(|node| node.has_saved_proxy(&report.address));
+            known.is_known |= 2 * saving.count() > self.nodes.len();
             self.nodes[node as usize - 1].proxy_reports(&mut self.core, report);
         }
     }

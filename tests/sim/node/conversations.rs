@@ -114,6 +114,7 @@ impl Node {
             PlannedRequest::RegionTakeover(_) => "operator: region takeover",
             PlannedRequest::Members(_) => "operator: instances of a group",
             PlannedRequest::Status => "operator: status",
+            PlannedRequest::RedisCluster(_) | PlannedRequest::Missing(_) => "operator: Redis Cluster",
         });
         self.converse(core, Some(operator), Purpose::Other, |context| {
             Box::pin(async move { Done::Replied(conversations::plan_work(&*context, &request, None).await) })

@@ -19,6 +19,10 @@ impl Node {
         self.begin_to_send(core);
     }
 
+    pub(crate) fn has_saved_proxy(&self, address: &str) -> bool {
+        self.saved_proxies.0.iter().any(|proxy| proxy.report.address == address)
+    }
+
     /// It has restarted.
     pub(super) fn remember_proxies(&mut self, core: &mut Core, (proxies, at): (Vec<SeenProxy>, u64)) {
         if core.settings.splits_group() {

@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 use cfgserver::core::api::{WriteError, WriteReply};
 use cfgserver::core::conversations::{apply_fleet, plan_work};
 use cfgserver::core::fleet::FleetRequest;
-use cfgserver::core::model::{Address, DrainStage, Mode, PlannedWork, PromotionKind, RedisClusterConfig, ReplaceAfter, Setting};
+use cfgserver::core::model::{
+    Address, DrainStage, Mode, PlannedWork, PromotionKind, RedisClusterConfig, ReplaceAfter, Setting,
+};
 use cfgserver::core::planned_work::{BalanceRequest, DrainRequest, PlannedRequest};
 use cfgserver::core::redis_clusters::{ClusterAction, ClusterRequest};
 use cfgserver::core::state::{Command, PlannedWorkChange, RedisClusterChange};
