@@ -18,6 +18,7 @@ mod groups;
 mod instances;
 mod known;
 mod newcomers;
+mod outdated;
 mod plan;
 mod pools;
 mod present;

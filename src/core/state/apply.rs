@@ -16,7 +16,7 @@ use crate::core::state::halves::HALVES_LEVEL;
 use crate::core::state::inherit::Heirs;
 use crate::core::state::{
     Applied, AppliedGroup, Command, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Outcome, Rejection, Rollout, State, Touched,
-    bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, other_addresses,
+    bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, nodes, other_addresses,
     planned, reads, restored, rollout, standing, users,
 };
 
@@ -82,7 +82,7 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             quorum,
             settings,
         } => groups::monitor(change, name, &monitored(*primary, host, *quorum), settings)?,
-        Command::Share { settings } => groups::share(change, settings)?,
+        Command::Share { settings } => nodes::share(change, settings)?,
         Command::Remove { name } => groups::remove(change, name)?,
         Command::Set { name, settings } => groups::set(change, name, settings)?,
         Command::Reset { groups } => return groups::reset(change, groups),
@@ -196,9 +196,9 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
         Command::Planned { change: wanted } => planned::apply(change, wanted)?,
         Command::RedisCluster { name, change: wanted } => redis_clusters::apply(change, name, wanted)?,
         Command::RollOut(news) => rollout::report(change, news)?,
-        Command::Nodes { nodes } => groups::nodes(change, nodes),
-        Command::Found { cluster, level } => groups::found(change, cluster, *level),
-        Command::Raise { level } => groups::raise(change, *level),
+        Command::Nodes { nodes: all } => nodes::set(change, all),
+        Command::Found { cluster, level } => nodes::found(change, cluster, *level),
+        Command::Raise { level } => nodes::raise(change, *level),
         Command::Configure {
             name,
             primary,

@@ -22,6 +22,7 @@ mod inherit;
 mod invariants;
 mod lost_writes;
 mod members;
+mod nodes;
 mod other_addresses;
 mod outcome;
 mod planned;

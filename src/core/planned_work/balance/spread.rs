@@ -214,7 +214,7 @@ mod tests {
                 let mut moved = Moved::new();
                 for (group, number) in groups.iter().zip(&choices) {
                     if let Some(other) = group.others.get(choice % number) {
-                        moved.insert(group.group.clone(), (group.primary, *other));
+                        moved.insert(group.group, (group.primary, *other));
                     }
                     choice /= number;
                 }

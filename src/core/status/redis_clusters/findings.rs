@@ -361,7 +361,8 @@ impl Findings<'_> {
     fn settings(&mut self) {
         let (scene, picture) = (self.scene, self.scene.picture);
         let has_spares = scene.cluster.spares().next().is_some();
-        let rules: [(&str, &str, &dyn Fn(&ClusterSettings) -> bool); 4] = [
+        type Has<'a> = &'a dyn Fn(&ClusterSettings) -> bool;
+        let rules: [(&str, &str, Has<'_>); 4] = [
             (
                 "cluster-allow-replica-migration yes",
                 "Redis moves replicas between shards by itself, whatever their hosts and the spares",
