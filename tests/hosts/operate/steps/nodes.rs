@@ -58,6 +58,10 @@ pub(super) fn kill_node(run: &mut Run) {
 
 /// A node has lost its disk: it comes back under a new id.
 pub(super) fn replace_node(run: &mut Run) {
+    if !run.fleet.nodes.iter_mut().any(|node| node.process.is_running()) {
+        // All are lost, and the restore replaces them.
+        return;
+    }
     let node = run.chance.index(run.fleet.nodes.len());
     let id = run.fleet.nodes[node].id;
     run.say(format!("node {id} has lost its disk"));
