@@ -213,7 +213,8 @@ impl Simulation {
             Event::LeaderWake { term, .. } => node.leader_turn(core, term),
             Event::ProxiesDue { .. } => node.proxies_due(core),
             Event::ProxiesSeen { from, proxies, .. } => {
-                if !node.proxies_seen(core, from, proxies) {
+                let is_taken = node.proxies_seen(core, from, proxies);
+                if !is_taken {
                     self.nodes[from as usize - 1].proxies_unseen();
                 }
             }

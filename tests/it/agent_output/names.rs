@@ -238,9 +238,9 @@ async fn a_proxy_that_does_not_see_the_new_address_gets_addresses() {
     folder.write("hosts.new", &folder.read("hosts"));
     std::fs::rename(folder.path("hosts.new"), folder.path("hosts")).unwrap();
     assert!(output.follow_names(&one(&second, 2)));
-    let deadline = std::time::Instant::now() + SOON;
+    let deadline = crate::world::now() + SOON;
     while output.status().names_fault.is_none() {
-        assert!(std::time::Instant::now() < deadline, "the agent does not notice");
+        assert!(crate::world::now() < deadline, "the agent does not notice");
         who(port);
         output.template_changed().await;
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -145,7 +145,7 @@ impl ConstructedFleet {
         fleet
     }
 
-    fn done(&mut self, command: Command) {
+    pub(super) fn done(&mut self, command: Command) {
         self.done_before(0, command);
     }
 

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+use cfgserver::core::model::{RedisClusterConfig, RedisClusterName};
+use cfgserver::core::state::{AppliedRedisCluster, Command, FleetChange};
 use cfgserver::core::view::SwitchCounts;
 
 use super::constructed::ConstructedFleet;
@@ -101,6 +103,16 @@ fn metrics_of_thousands_of_groups_stay_small() {
 fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2)]);
     fleet.in_regions();
+    let carts = AppliedRedisCluster {
+        on: 0,
+        config: Some(RedisClusterConfig::default()),
+        nodes: Some(BTreeMap::new()),
+    };
+    let change = Box::new(FleetChange {
+        redis_clusters: BTreeMap::from([(RedisClusterName::new("carts").unwrap(), carts)]),
+        ..FleetChange::default()
+    });
+    fleet.done(Command::ApplyFleet { change });
     let text = fleet.metrics(&mut SwitchCounts::default());
     let (_, names) = read(&text);
     let manual = project("docs/metrics.md");
