@@ -198,6 +198,13 @@ impl State {
         let memberships: Vec<_> = self.memberships().map(|(id, known)| (*id, known.clone())).collect();
         for (id, known) in memberships {
             self.take_membership(id);
+            // The next `apply` begins the move again. Else an instance that was to leave would count as attached by hand, and stay.
+            if let Some(mut applied) = self.applied(id).cloned().filter(|_| !known.leaving.is_empty()) {
+                let instances = &mut Arc::make_mut(&mut applied).instances;
+                instances.retain(|address| !known.joining.contains_key(address) && !known.leaving.contains(address));
+                instances.extend(&known.leaving);
+                self.put_applied(id, applied);
+            }
             if !known.left.is_empty() {
                 let left = known.left.clone();
                 let kept = Membership {

@@ -442,3 +442,14 @@ fn a_file_that_has_the_changes_of_others_is_no_conflict() {
     let (code, text) = cluster.refusal(&moved("10.1.0.7:6401"));
     assert!(code == "CONFLICT" && text.contains("the last apply set"), "{text}");
 }
+
+#[test]
+fn a_move_that_a_restore_has_given_up_is_planned_again() {
+    let mut cluster = Cluster::new();
+    cluster.apply(FLEET);
+    let text = FLEET.replace("10.1.0.1:6402", "10.1.0.9:6402");
+    let first = cluster.apply(&text);
+    cluster.state = cluster.state.restored(1, Timestamp(1), Timestamp(2), None);
+    let (again, _) = cluster.plan(&request(&text));
+    assert_eq!((again.changes, again.kept), (first.changes, vec![]));
+}
