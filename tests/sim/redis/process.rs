@@ -35,15 +35,16 @@ impl Fleet {
     }
 
     /// Those that are stopped do not get a write of their group. Whether a primary that is back for a moment has got one, no node
-    /// can know yet.
+    /// can know yet; and behind a cut they would not have got it if they ran.
     pub(super) fn pass_by_stopped(&mut self, who: Index, now: u64) {
         let (home, started_at) = (self.servers[who].home, self.servers[who].started_at);
         let root = |lineage: u32| self.lineages.root(&format!("{lineage:040x}"));
         // One that came back empty has other data.
         let its = root(self.servers[who].lineage);
-        let stopped = self
-            .servers
-            .iter_mut()
+        let reached = self.servers.iter_mut().enumerate();
+        let stopped = reached
+            .filter(|(at, _)| !self.cut.contains(&(who.min(*at), who.max(*at))))
+            .map(|(_, other)| other)
             .filter(|other| !other.running && other.home == home && root(other.lineage) == its);
         for other in stopped.filter(|other| now > other.stopped_at + LAST_MS) {
             other.lacks_writes |= started_at <= other.stopped_at || now > started_at + NOTICED_MS;

@@ -7,7 +7,7 @@ use crate::core::failover_planner::candidates::unfit::Unfit;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::record_members::in_sync;
 use crate::core::failover_planner::safety::identity::same_replid;
-use crate::core::model::{Address, Age, Facts, Instant, Member, OldCopy, Role, Timestamp, Verdict};
+use crate::core::model::{Address, Age, Facts, Instant, Loaded, Member, OldCopy, Role, Timestamp, Verdict};
 
 /// How many times down-after the link of a replica may have been down before the primary was down.
 const CUT_OFF_DOWN_AFTERS: u64 = 10;
@@ -153,8 +153,9 @@ fn has_all_of_survivor(builder: &PlanBuilder<'_>, address: Address, member: &Mem
         return false;
     };
     let same_stream = same_replid(facts.lineage.as_ref(), former.lineage.as_ref());
-    // An append-only file has everything, but no place in the stream.
-    let appends = facts.replica_offset == copy::OFFSET_WITHOUT_PLACE && facts.keys >= former.keys;
+    // An append-only file has everything, but no place in the stream. Neither has a snapshot before Redis 4, which may be of any age.
+    let has_no_place = facts.replica_offset == copy::OFFSET_WITHOUT_PLACE;
+    let appends = has_no_place && facts.loaded == Loaded::Unknown && facts.keys >= former.keys;
     facts.role == Role::Replica && (appends || same_stream && copy::amount(facts) >= copy::amount(former))
 }
 
