@@ -6,8 +6,8 @@ use crate::cli::nodes::{Asking, Changing, NodesLine, OperatorLine, ask, nodes, o
 use crate::cli::{Invocation, UsageError, Variables};
 use crate::core::model::Age;
 use crate::tools::changes::{
-    self, ChangesWanted, DrainOptions, DrainedHosts, Printing, PromoteOptions, RecoverOptions, ReplaceOptions,
-    SwitchOptions, TakeoverOptions, time,
+    self, ChangesWanted, CloseOptions, DrainOptions, DrainedHosts, Printing, PromoteOptions, RecoverOptions,
+    ReplaceOptions, ReshardOptions, SwitchOptions, TakeoverOptions, time,
 };
 use crate::tools::fleet_file::{self, ApplyOptions, PlanOptions};
 use crate::tools::status::{self, About, StatusOptions};
@@ -168,6 +168,10 @@ pub(super) enum RedisClusterVerb {
     Replace(Box<Changing<ReplaceOptions>>),
     /// Bring a Redis Cluster back that has lost most of its primaries, or whose nodes have new addresses
     Takeover(Box<Changing<RecoverOptions>>),
+    /// Close slots that a migration has left open, or that two nodes claim
+    Close(Box<Changing<CloseOptions>>),
+    /// Move slots until no shard has 10 % more than the others
+    Reshard(Box<Changing<ReshardOptions>>),
 }
 
 pub(super) fn read_redis_cluster(verb: RedisClusterVerb, variables: Variables) -> Result<Invocation, UsageError> {
@@ -175,5 +179,7 @@ pub(super) fn read_redis_cluster(verb: RedisClusterVerb, variables: Variables) -
         RedisClusterVerb::Promote(line) => line.read(variables, changes::promote),
         RedisClusterVerb::Replace(line) => line.read(variables, changes::replace),
         RedisClusterVerb::Takeover(line) => line.read(variables, changes::recover),
+        RedisClusterVerb::Close(line) => line.read(variables, changes::close),
+        RedisClusterVerb::Reshard(line) => line.read(variables, changes::reshard),
     }
 }

@@ -116,7 +116,7 @@ enum Verb {
     /// Show how far behind each region is, and move primaries from one to the other
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionLine>),
-    /// Move a primary of a Redis Cluster, replace a node, or bring a lost majority back
+    /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back
     #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
     RedisCluster(changes::RedisClusterVerb),
     /// End a drain, and give the host its primaries back

@@ -98,6 +98,12 @@ listed_enum! {
         ForgetsBeforeTheCopy,
         /// Replicas are promoted without a vote although a majority of the primaries can vote.
         TakeoverWithMajority,
+        /// A node takes a slot while its owner still has keys of it.
+        SlotTakenWithKeysLeft,
+        /// A key that two nodes have is overwritten, although it is not known which copy is right.
+        DoubleKeyReplaced,
+        /// The successor of a dead primary takes writes before it knows which of its keys have moved.
+        SuccessorTakesWrites,
     }
 }
 

@@ -1,12 +1,17 @@
 //! Redis Clusters of real servers on several loopback addresses, and clients that write to them all the time.
 
+mod closing;
 mod figures;
 mod logins;
 mod moves;
 mod recovery;
 mod replacing;
+mod resharding;
 mod seeing;
 mod servers;
+mod shapes;
+mod slot_deaths;
+mod slot_figures;
 mod writers;
 
 use std::path::PathBuf;
@@ -27,6 +32,11 @@ fn programs() -> Vec<PathBuf> {
     std::iter::once("redis-server".into())
         .chain(others.filter_map(release))
         .collect()
+}
+
+/// Those of them that move slots atomically.
+fn atomic_programs() -> Vec<PathBuf> {
+    programs().split_off(1)
 }
 
 /// Runs a test with each of [`programs`].

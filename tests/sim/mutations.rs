@@ -37,7 +37,10 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::ShardMovesOnTooSoon
             | Mutation::ShardsMoveTogether
             | Mutation::ForgetsBeforeTheCopy
-            | Mutation::TakeoverWithMajority,
+            | Mutation::TakeoverWithMajority
+            | Mutation::SlotTakenWithKeysLeft
+            | Mutation::DoubleKeyReplaced
+            | Mutation::SuccessorTakesWrites,
         ) => (simulator == Simulator::Shards).then_some(300),
         (Simulator::Shards, _) => None,
         (

@@ -1,4 +1,4 @@
-//! CFG REDIS-CLUSTER: moves a primary of a Redis Cluster, replaces a node, or brings a lost majority back.
+//! CFG REDIS-CLUSTER: moves a primary of a Redis Cluster, replaces a node, brings a lost majority back, or moves slots.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,15 @@ use super::author::next_reason;
 use super::changes::{ask_for, known_user};
 use super::replica::address;
 use super::{Effect, Session};
-use crate::core::model::{Address, RedisCluster, RedisClusterName};
+use crate::core::model::{Address, Measure, RedisCluster, RedisClusterName};
 use crate::core::planned_work::PlannedRequest;
 use crate::core::redis_clusters::{ClusterAction, ClusterRequest};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
 use crate::core::view::View;
 
-/// `PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...] [REASON <text>] [CHECK]`
+/// `PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
+/// RESHARD <name> [BY MEMORY|LOAD] [REASON <text>] [CHECK]`
 pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     known_user(session)?;
     let shape = || errors::subcommand_shape("CFG", &args[1]);
@@ -26,6 +27,8 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
         b"promote" => node(view, subject).map(|(name, node)| (name, ClusterAction::Promote(node)))?,
         b"replace" => node(view, subject).map(|(name, old)| (name, ClusterAction::Replace { old, by: None }))?,
         b"takeover" => (named(view, subject)?, ClusterAction::Takeover { at: BTreeSet::new() }),
+        b"close" => (named(view, subject)?, ClusterAction::Close { keep: None }),
+        b"reshard" => (named(view, subject)?, ClusterAction::Reshard(Measure::Memory)),
         _ => return Err(shape()),
     };
     let (mut reason, mut check, mut words) = (String::new(), false, options.iter());
@@ -34,6 +37,14 @@ pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Byte
             (b"check", _) => check = true,
             (b"reason", _) => reason = next_reason(&mut words)?,
             (b"by", ClusterAction::Replace { by, .. }) => *by = Some(address(words.next().ok_or_else(shape)?)?),
+            (b"keep", ClusterAction::Close { keep }) => *keep = Some(address(words.next().ok_or_else(shape)?)?),
+            (b"by", ClusterAction::Reshard(by)) => {
+                *by = match words.next().ok_or_else(shape)?.to_ascii_lowercase().as_slice() {
+                    b"memory" => Measure::Memory,
+                    b"load" => Measure::Load,
+                    _ => return Err(shape()),
+                };
+            }
             (b"at", ClusterAction::Takeover { at }) if at.len() < RedisCluster::NODES_MAX => {
                 at.insert(address(words.next().ok_or_else(shape)?)?);
             }

@@ -1,9 +1,10 @@
-//! Parsers of what a node of a Redis Cluster replies: `CLUSTER NODES`, `CLUSTER INFO`, its settings, and its migrations.
+//! Parsers of what a node of a Redis Cluster replies: `CLUSTER NODES`, `CLUSTER INFO`, and its settings.
 
 use std::collections::BTreeMap;
 
 use crate::core::model::{
-    Address, Age, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, Failing, NodeLine, RedisCluster, Slots,
+    Address, Age, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, Failing, NodeLine, RedisCluster, SlotMark,
+    Slots,
 };
 use crate::core::resp::Reply;
 use crate::core::text::shortened;
@@ -28,7 +29,7 @@ struct Line {
     node: NodeLine,
     is_own: bool,
     is_handshake: bool,
-    open: Slots,
+    marks: BTreeMap<u16, SlotMark>,
 }
 
 pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
@@ -46,12 +47,12 @@ pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
             return Err(ViewError::TooMany);
         }
     }
-    let Line { id, node, open, .. } = own.ok_or(ViewError::Myself)?;
+    let Line { id, node, marks, .. } = own.ok_or(ViewError::Myself)?;
     Ok(ClusterView {
         id,
         own: node,
         others,
-        open,
+        marks,
         has_handshake,
     })
 }
@@ -69,11 +70,10 @@ fn read_line(text: &str) -> Option<Line> {
     };
     let epoch = words.nth(2)?.parse().ok()?;
     words.next().filter(|link| link.ends_with("connected"))?;
-    let (mut slots, mut open) = (Vec::new(), Vec::new());
+    let (mut slots, mut marks) = (Vec::new(), BTreeMap::new());
     for word in words {
-        // `[slot->-id]` and `[slot-<-id]`
         match word.strip_prefix('[') {
-            Some(flag) => open.push(read_range(flag.split('-').next()?)?),
+            Some(mark) => marks.extend([read_mark(mark)?]),
             None => slots.push(read_range(word)?),
         }
     }
@@ -95,7 +95,7 @@ fn read_line(text: &str) -> Option<Line> {
         node,
         is_own: has("myself"),
         is_handshake: has("handshake"),
-        open: open.into_iter().collect(),
+        marks,
     })
 }
 
@@ -111,7 +111,16 @@ fn read_place(word: &str) -> Option<(Option<Address>, Option<u16>)> {
     Some((Address::parse(ip, port).ok(), bus_port))
 }
 
-fn read_range(word: &str) -> Option<(u16, u16)> {
+/// `slot->-id]` or `slot-<-id]`
+fn read_mark(word: &str) -> Option<(u16, SlotMark)> {
+    let (slot, _) = read_range(word.split('-').next()?)?;
+    Some(match word.strip_suffix(']')?.split_once("->-") {
+        Some((_, to)) => (slot, SlotMark::Migrating(ClusterNodeId::new(to)?)),
+        None => (slot, SlotMark::Importing),
+    })
+}
+
+pub(super) fn read_range(word: &str) -> Option<(u16, u16)> {
     let (first, last) = word.split_once('-').unwrap_or((word, word));
     let (first, last) = (first.parse().ok()?, last.parse().ok()?);
     (first <= last && last < Slots::COUNT).then_some((first, last))
@@ -157,13 +166,6 @@ pub fn connection_ages(reply: &Reply) -> Option<(Age, Age)> {
     // Whole seconds by the wall clock: up to one too many.
     let ages = ages.map(|seconds| seconds.saturating_sub(1).saturating_mul(1_000));
     ages.clone().min().zip(ages.max())
-}
-
-/// Whether a reply to Valkey's `CLUSTER GETSLOTMIGRATIONS` has a migration that has not ended.
-pub fn has_open_migration(reply: &Reply) -> bool {
-    let Reply::Array(migrations) = reply else { return false };
-    let mut states = migrations.iter().filter_map(|one| one.value("state")?.as_text());
-    states.any(|state| !["success", "failed", "cancelled"].contains(&state))
 }
 
 #[cfg(test)]

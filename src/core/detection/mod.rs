@@ -14,13 +14,14 @@ mod info;
 mod own_votes;
 mod probe_level;
 mod refusal;
+mod slot_replies;
 mod stall;
 mod vote_table;
 mod watchers;
 mod write_refusals;
 
 pub use cluster_replies::{
-    ViewError, connection_ages, has_open_migration, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+    ViewError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{Cause, DetectorRules, FailureDetector, PingAnswer, ProbeLevel, Seen};
@@ -28,6 +29,7 @@ pub use info::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, databases, first_in
 pub use own_votes::Voter;
 pub use probe_level::{ProbeLevels, Probing};
 pub use refusal::{CERTIFICATE_REFUSED, explained, refuses_this_node, says_full, says_out_of_memory, unknown_because};
+pub use slot_replies::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, whole_number};
 pub use stall::{Stall, StallDetector};
 pub use vote_table::{Judgement, Tally, Vote, VoteAck, VoteReport, VoteTable};
 pub use watchers::{Watcher, watchers};

@@ -171,6 +171,14 @@ pub enum FleetPlanLine {
         name: RedisClusterName,
         values: Vec<ValueChange>,
     },
+    /// A Redis Cluster gets other shards or replicas, or its first ones.
+    ReshapeRedisCluster {
+        name: RedisClusterName,
+        shards_before: usize,
+        shards: usize,
+        /// What happens, and what it costs.
+        lines: Vec<String>,
+    },
     /// A Redis Cluster is no longer watched. Its nodes go on.
     RemoveRedisCluster {
         name: RedisClusterName,

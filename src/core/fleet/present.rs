@@ -12,7 +12,7 @@ pub fn present(state: &State) -> Fleet {
         .map(|pool| (pool.name.clone(), pool.config.as_ref().clone()));
     let groups = state.groups().map(|group| (group.name.clone(), group_of(state, group)));
     let clusters = state.redis_clusters().map(|cluster| {
-        let mut config = cluster.config.clone();
+        let mut config = cluster.present_config();
         config.settings = without_secrets(config.settings.into()).settings;
         (cluster.name.clone(), config)
     });

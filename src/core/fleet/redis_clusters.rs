@@ -1,16 +1,16 @@
-//! The Redis Clusters of the file. Only `apply` changes their sections, so nothing can have changed since the last one.
+//! The Redis Clusters of the file. Only `apply` changes their sections; the shards and replicas that they have may differ from those.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::plan::{Draft, FleetPlanLine};
+use super::plan::{Draft, FleetPlanLine, Kept};
 use super::request::FleetRequest;
 use super::settings::{text, with};
 use crate::core::model::{
-    Address, ClusterPicture, GroupConfig, HostPort, NodeAnswers, RedisCluster, RedisClusterConfig, RedisClusterName,
-    Times, ValueChange,
+    Address, ClusterPicture, GroupConfig, HostPort, Mode, NodeAnswers, RedisCluster, RedisClusterConfig,
+    RedisClusterName, SlotGoal, Times, ValueChange,
 };
-use crate::core::redis_clusters::{ClusterScene, spare_fault};
+use crate::core::redis_clusters::{ClusterScene, PlannedSlots, spare_fault};
 use crate::core::settings;
 use crate::core::state::{AppliedRedisCluster, State};
 
@@ -23,6 +23,8 @@ pub struct SeenSeeds {
     pub seeds: BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
     pub cluster: RedisCluster,
     pub picture: ClusterPicture,
+    /// What it takes to reach `shards` and `replicas`, if they are new.
+    pub reshaping: Option<(SlotGoal, PlannedSlots)>,
 }
 
 /// The sections whose seeds are asked, with the login there. One that is as it was is not: a nightly `apply` must not fail for a seed
@@ -78,13 +80,68 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
             continue;
         }
         let known = draft.state.redis_cluster(name.as_str()).cloned();
-        let seen = draft.around.seeds.get(name);
+        let (seen, shape) = (draft.around.seeds.get(name), wanted.shape);
         match (&known, seen) {
             (None, Some(seen)) => new(draft, wanted, seen, 0),
             (Some(known), Some(seen)) => existing(draft, known, wanted, seen),
             (_, None) => {}
         }
+        // A change that was cancelled or given up does not begin again with the next `apply`.
+        if let Some(known) = known.filter(|known| !draft.request.overwrite && known.config.shape == shape) {
+            let values = known.config.differences(&known.present_config()).into_iter();
+            draft.plan.kept.extend(values.map(|value| Kept {
+                of: format!("redis cluster {name}"),
+                value,
+                author: known.work.halted.as_ref().map(ToString::to_string).unwrap_or_default(),
+            }));
+        }
     }
+}
+
+/// Adds the change of shards and replicas to the plan. Returns the work that begins with it.
+fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSet<Address>)> {
+    let (name, (goal, planned)) = (&seen.cluster.name, seen.reshaping.as_ref()?);
+    let (shape, founds) = (seen.cluster.config.shape, *goal == SlotGoal::Found);
+    if !planned.refused.is_empty() {
+        let option = if shape.shards.is_some() { "shards" } else { "replicas" };
+        let lines = planned
+            .refused
+            .iter()
+            .map(|why| format!("{name} cannot get its shards and replicas: {why}"));
+        draft.refuse("CANNOTCHANGE", &[&SECTION, name, &option], lines.collect());
+        return None;
+    }
+    if planned.plan.is_empty() && !founds {
+        return None;
+    }
+    let is_observed = config(draft.request, &seen.cluster.config).mode == Mode::Observe;
+    let observed =
+        is_observed.then(|| format!("{name} is in mode observe: its shards and replicas change when that ends."));
+    draft.plan.mind.extend(observed);
+    let present = if founds { 0 } else { seen.picture.shards.len() };
+    draft.plan.changes.push(FleetPlanLine::ReshapeRedisCluster {
+        name: name.clone(),
+        shards_before: present,
+        shards: shape.shards.map_or(present, usize::from),
+        lines: planned.lines.clone(),
+    });
+    Some((
+        *goal,
+        seen.cluster.work.freed.iter().filter(|_| founds).copied().collect(),
+    ))
+}
+
+/// Refuses a change that would leave slots open.
+fn refuse_if_busy(draft: &mut Draft<'_>, known: &RedisCluster) -> bool {
+    let (name, Some(slots)) = (&known.name, &known.work.slots) else {
+        return false;
+    };
+    let line = format!(
+        "the {} of {name} is under way: wait for it, or: cfgserver changes cancel {name}",
+        slots.goal
+    );
+    draft.refuse("CANNOTCHANGE", &[&SECTION, name], vec![line]);
+    true
 }
 
 /// `status NAME` must know what is meant.
@@ -147,7 +204,12 @@ fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClu
     ) {
         (Some(row), _) => format!("{} is no setting of a Redis Cluster", row.name),
         (None, Some(error)) => error.to_string(),
-        (None, None) if wanted.seeds.is_empty() => format!("{name} needs seeds: the addresses of some of its nodes"),
+        (None, None) if wanted.seeds.is_empty() && wanted.shape.shards.is_none() => {
+            format!("{name} needs seeds: the addresses of some of its nodes")
+        }
+        (None, None) if wanted.shape.shards == Some(0) || wanted.shape.nodes() > RedisCluster::NODES_MAX => {
+            format!("{name} can have from 1 shard to {} nodes", RedisCluster::NODES_MAX)
+        }
         (None, None) if wanted.seeds.len().max(wanted.spares.len()) > RedisCluster::NODES_MAX => {
             format!("{name} has more than {} seeds or spares", RedisCluster::NODES_MAX)
         }
@@ -162,7 +224,11 @@ fn seed_fault(seen: &SeenSeeds, seed: &String, cluster: &RedisCluster) -> Option
     match seen.seeds.get(seed)? {
         Ok((_, answers)) if cluster.nodes.contains_key(&answers.view.id) => None,
         Ok((_, answers)) if !answers.view.knows_slots() => {
-            Some(format!("seed {seed} is in no Redis Cluster that has slots"))
+            let founds = seen
+                .reshaping
+                .as_ref()
+                .is_some_and(|(goal, _)| *goal == SlotGoal::Found);
+            (!founds).then(|| format!("seed {seed} is in no Redis Cluster that has slots"))
         }
         Ok(_) => Some(format!("seed {seed} is a node of another Redis Cluster")),
         Err(_) if seed.parse().is_ok_and(|address| cluster.node_at(address).is_some()) => None,
@@ -186,6 +252,8 @@ fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: 
         .iter()
         .filter_map(|seed| seed_fault(seen, seed, found))
         .collect();
+    let is_unseen = faults.is_empty() && found.nodes.is_empty();
+    faults.extend(is_unseen.then(|| format!("{name} has no seeds, and no spare that is empty")));
     let recorded = draft.state.redis_clusters().map(Arc::as_ref);
     let planned = draft.around.seeds.values().map(|seen| &seen.cluster);
     let mut others = recorded
@@ -200,7 +268,12 @@ fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: 
     faults.extend(
         in_group.map(|(address, group)| format!("{address} is in group {0}: SENTINEL REMOVE {0} first", group.name)),
     );
-    if refuse_seeds(draft, name, faults, "The seeds must be nodes of one Redis Cluster.") {
+    if refuse_seeds(
+        draft,
+        name,
+        faults,
+        "The seeds must be nodes of one Redis Cluster. For a new one: empty instances, and shards = N.",
+    ) {
         return;
     }
     mind_spares(draft, seen);
@@ -215,6 +288,7 @@ fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: 
         on,
         config: Some(wanted),
         nodes: Some(found.nodes.clone()),
+        begins: reshape(draft, seen),
     };
     draft.change.redis_clusters.insert(name.clone(), applied);
 }
@@ -225,7 +299,11 @@ fn existing(draft: &mut Draft<'_>, known: &RedisCluster, wanted: RedisClusterCon
     if is_another && draft.request.overwrite {
         return new(draft, wanted, seen, known.changed);
     }
-    if known.config == wanted {
+    let is_reshaped = seen
+        .reshaping
+        .as_ref()
+        .is_some_and(|(_, planned)| !planned.plan.is_empty() || !planned.refused.is_empty());
+    if known.config == wanted && !is_reshaped || known.config.shape != wanted.shape && refuse_if_busy(draft, known) {
         return;
     }
     let members = if is_another || found.is_empty() {
@@ -251,15 +329,16 @@ fn existing(draft: &mut Draft<'_>, known: &RedisCluster, wanted: RedisClusterCon
         [&known.config, &wanted].map(|one| with(&config(draft.request, &RedisClusterConfig::default()), &one.settings));
     let rows = settings::differing(&before, &after).into_iter();
     values.extend(rows.map(|row| ValueChange::new(row.name, text(row, &before), text(row, &after))));
-    let line = FleetPlanLine::ChangeRedisCluster {
+    let line = (known.config != wanted).then(|| FleetPlanLine::ChangeRedisCluster {
         name: name.clone(),
         values,
-    };
-    draft.plan.changes.push(line);
+    });
+    draft.plan.changes.extend(line);
     let applied = AppliedRedisCluster {
         on: known.changed,
         config: Some(wanted),
         nodes: None,
+        begins: reshape(draft, seen),
     };
     draft.change.redis_clusters.insert(name.clone(), applied);
 }
@@ -283,10 +362,14 @@ fn mind_spares(draft: &mut Draft<'_>, seen: &SeenSeeds) {
 
 /// Takes a Redis Cluster off the record that is in no file any more.
 pub(super) fn remove(draft: &mut Draft<'_>, cluster: &RedisCluster) {
+    if refuse_if_busy(draft, cluster) {
+        return;
+    }
     let applied = AppliedRedisCluster {
         on: cluster.changed,
         config: None,
         nodes: None,
+        begins: None,
     };
     let name = cluster.name.clone();
     draft.change.redis_clusters.insert(name.clone(), applied);

@@ -89,6 +89,24 @@ fn redis_clusters(text: &mut Exposition, status: &FleetStatus) {
         "Those of them that answer.",
         |row| row.nodes_up,
     );
+    let help = "Slots of a Redis Cluster that are left to move.";
+    put("cfgserver_redis_cluster_slots_to_move", help, |row| {
+        row.slot_change.as_ref().map_or(0, |change| change.slots_left)
+    });
+    let help = "For how long work on the slots of a Redis Cluster has been under way; 0 without any.";
+    put("cfgserver_redis_cluster_slot_change_seconds", help, |row| {
+        row.slot_change
+            .as_ref()
+            .map_or(0, |change| change.since_ms.div_ceil(1_000))
+    });
+    let help = "Keys in the largest slot of a Redis Cluster.";
+    put("cfgserver_redis_cluster_largest_slot_keys", help, |row| {
+        row.notable.largest_slot_keys
+    });
+    let help = "Time of the commands in the hottest slot of a Redis Cluster, where its servers measure that.";
+    put("cfgserver_redis_cluster_hottest_slot_cpu_seconds", help, |row| {
+        row.notable.hottest_slot_cpu_ms / 1_000
+    });
     let help = "Memory that the primaries of a Redis Cluster use.";
     put("cfgserver_redis_cluster_memory_used_bytes", help, |row| {
         row.memory.memory_used

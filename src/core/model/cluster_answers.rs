@@ -17,6 +17,28 @@ pub struct NodeAnswers {
     pub replica_ages: Option<(Age, Age)>,
     /// It takes part in an atomic migration of slots.
     pub migrates: bool,
+    /// Its atomic migrations, also those that have ended, the newest first.
+    pub migrations: Vec<Migration>,
+}
+
+/// An atomic migration of slots, as one of its two nodes shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Migration {
+    pub slots: Slots,
+    pub is_running: bool,
+    /// It was begun at this node, and can be cancelled here.
+    pub is_led_here: bool,
+    /// It has failed at least once.
+    pub has_failed: bool,
+    /// The words of the server about that.
+    pub fault: String,
+}
+
+/// A node's mark on a slot that moves key by key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SlotMark {
+    Importing,
+    Migrating(ClusterNodeId),
 }
 
 /// The reply to `CLUSTER INFO`, without counters.
@@ -41,7 +63,7 @@ pub struct ClusterView {
     pub own: NodeLine,
     pub others: BTreeMap<ClusterNodeId, NodeLine>,
     /// The slots that it imports or gives away key by key.
-    pub open: Slots,
+    pub marks: BTreeMap<u16, SlotMark>,
     /// It is being introduced to another node.
     pub has_handshake: bool,
 }
@@ -97,6 +119,10 @@ impl ClusterView {
 
     pub fn lines(&self) -> impl Iterator<Item = (&ClusterNodeId, &NodeLine)> {
         std::iter::once((&self.id, &self.own)).chain(&self.others)
+    }
+
+    pub fn open(&self) -> Slots {
+        Slots::of(self.marks.keys().copied())
     }
 
     /// Whether it knows an owner of any slot.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Address, Age, ClusterNodeId, Facts, Instant, NodeAnswers, Role, ShardNumber, Slots};
+use super::{Address, Age, ClusterNodeId, Facts, Instant, NodeAnswers, NotableSlots, Role, ShardNumber, Slots};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterPicture {
@@ -14,7 +14,7 @@ pub struct ClusterPicture {
     pub uncovered: Slots,
     /// Several nodes that answer claim these slots.
     pub disputed: Slots,
-    /// A node imports these slots or gives them away.
+    /// A primary imports these slots or gives them away.
     pub open: Slots,
     /// Nodes that lack a node, or name another owner of a slot than the owner does.
     pub disagreeing: BTreeSet<ClusterNodeId>,
@@ -22,6 +22,10 @@ pub struct ClusterPicture {
     pub disagree_ms: Age,
     /// For how long the first of these slots has been open.
     pub open_ms: Age,
+    /// How long ago another program was last seen moving slots.
+    pub others_migrated_ms: Option<Age>,
+    /// The largest and the hottest slot of each primary.
+    pub notable: BTreeMap<ClusterNodeId, NotableSlots>,
     /// What answers at the addresses of spares and of retired nodes, or why nothing does.
     pub outside: BTreeMap<Address, Result<Arc<NodeAnswers>, Arc<str>>>,
     /// Spares that cannot get the logins of the primaries, each with the reason.

@@ -37,6 +37,8 @@ mod region;
 mod server_release;
 mod sighting;
 mod sightings;
+mod slot_sizes;
+mod slot_work;
 mod slots;
 mod standing;
 mod stream_history;
@@ -50,7 +52,9 @@ mod write_refusal;
 pub use address::{Address, AddressError};
 pub use author::{Author, By};
 pub use automatic::Automatic;
-pub use cluster_answers::{ClusterInfo, ClusterSettings, ClusterView, Failing, NodeAnswers, NodeLine};
+pub use cluster_answers::{
+    ClusterInfo, ClusterSettings, ClusterView, Failing, Migration, NodeAnswers, NodeLine, SlotMark,
+};
 pub use cluster_picture::{ClusterPicture, PictureNode, Presence, Shard};
 pub use complaints::Complaints;
 pub use drain::{Drain, DrainStage, TakenPrimary};
@@ -84,11 +88,16 @@ pub use redis_cluster::{
     RedisClusterConfig, RedisClusterName, ReplaceAfter, Replacement, ShardMove, ShardNumber, ShardWish,
 };
 pub use region::{FailoverRegion, ReplicasListed, Takeover};
-pub use server_release::ServerRelease;
+pub use server_release::{AtomicWay, ServerRelease};
 pub use sighting::{
     Copied, Facts, LinkState, Loaded, MemorySizes, NamedReplica, ReplicaLine, Role, Sighting, Verdict, VoteKey,
 };
 pub use sightings::{Sightings, Work, sightings_of};
+pub use slot_sizes::{NotableSlots, SlotSize, SlotSizes};
+pub use slot_work::{
+    ClusterShape, EarlyEnd, HaltedWork, JoiningNode, Measure, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute,
+    SlotWork,
+};
 pub use slots::Slots;
 pub use standing::{NODE_CHARS, OwnCluster, Side, Standing};
 pub use stream_history::StreamHistory;

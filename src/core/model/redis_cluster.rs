@@ -8,7 +8,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Address, Age, GroupName, Revision, RunId, Setting, Timestamp, ValueChange, is_default};
+use super::{
+    Address, Age, ClusterShape, EarlyEnd, GroupName, HaltedWork, Revision, RunId, Setting, SlotWork, Timestamp,
+    ValueChange, is_default,
+};
 
 /// Redis Clusters share their names with groups: a name is one or the other.
 pub type RedisClusterName = GroupName;
@@ -49,11 +52,13 @@ pub struct RedisCluster {
 pub struct RedisClusterConfig {
     /// `HOST:PORT` of some nodes. The others are found through them.
     pub seeds: Vec<String>,
-    /// Empty instances that replace dead replicas.
+    /// Empty instances that replace dead replicas, and become new shards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub spares: Vec<Address>,
     #[serde(skip_serializing_if = "is_default")]
     pub replace_after: ReplaceAfter,
+    #[serde(skip_serializing_if = "is_default")]
+    pub shape: ClusterShape,
     /// The settings that it does not inherit from the defaults of the fleet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub settings: Vec<Setting>,
@@ -73,15 +78,18 @@ impl RedisClusterConfig {
 
     /// What differs in another section, apart from the settings.
     pub fn differences(&self, new: &Self) -> Vec<ValueChange> {
+        let number = |number: Option<u16>| number.map(|number| number.to_string()).unwrap_or_default();
         let values = |config: &Self| {
             let spares: Vec<String> = config.spares.iter().map(ToString::to_string).collect();
             [
                 config.seeds.join(", "),
                 spares.join(", "),
                 config.replace_after.to_string(),
+                number(config.shape.shards),
+                number(config.shape.replicas),
             ]
         };
-        let all = ["seeds", "spares", "replace-after"]
+        let all = ["seeds", "spares", "replace-after", "shards", "replicas"]
             .into_iter()
             .zip(values(self))
             .zip(values(new));
@@ -157,6 +165,13 @@ pub struct ClusterWork {
     /// Former nodes that were reset: spares, beside those of the fleet file.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub freed: BTreeSet<Address>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slots: Option<SlotWork>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub halted: Option<HaltedWork>,
+    /// Nodes that were down while slots moved, with their shards.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub absent: BTreeMap<ClusterNodeId, ShardNumber>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,7 +267,33 @@ impl RedisCluster {
         let replacing = replacing.flat_map(|replacing| [replacing.spare_address, replacing.old_address]);
         let retired = self.work.retired.iter().map(|(_, address)| *address);
         let named = self.work.recovery.iter().flat_map(|recovery| &recovery.at).copied();
-        self.spares().chain(replacing).chain(retired).chain(named)
+        self.spares()
+            .chain(self.work.joining())
+            .chain(replacing)
+            .chain(retired)
+            .chain(named)
+    }
+
+    /// Its section with the shards and replicas that it has, where the section names them and no work leads there.
+    pub fn present_config(&self) -> RedisClusterConfig {
+        let mut nodes = BTreeMap::<ShardNumber, u16>::new();
+        for shard in self.nodes.values().filter_map(|node| node.shard) {
+            *nodes.entry(shard).or_default() += 1;
+        }
+        let mut config = self.config.clone();
+        if let Some(fewest) = nodes.values().min().filter(|_| self.work.slots.is_none()) {
+            let ClusterShape { shards, replicas } = &mut config.shape;
+            *shards = shards.and(u16::try_from(nodes.len()).ok());
+            // A replacement adds a node before it takes one away.
+            *replicas = replicas.map(|wanted| {
+                if self.work.replacing.is_some() {
+                    wanted
+                } else {
+                    fewest - 1
+                }
+            });
+        }
+        config
     }
 
     /// The shards whose primaries a drain took from this host.
@@ -266,13 +307,27 @@ impl RedisCluster {
 impl ClusterWork {
     /// Whether anything is left to do that an operator can cancel.
     pub fn is_open(&self) -> bool {
-        !self.wishes.is_empty() || self.replacing.is_some() || self.recovery.is_some()
+        !self.wishes.is_empty() || self.replacing.is_some() || self.recovery.is_some() || self.slots.is_some()
     }
 
-    /// Ends what is wanted. A promotion that was ordered takes its course.
+    /// Ends what is wanted. A promotion that was ordered takes its course, and open slots are closed first.
     pub fn cancel(&mut self) {
         self.wishes.clear();
         (self.replacing, self.recovery) = (None, None);
+        if let Some(slots) = &mut self.slots {
+            slots.ends.get_or_insert(EarlyEnd::Cancelled);
+        }
+    }
+
+    /// Begins work on slots.
+    pub fn begin(&mut self, slots: SlotWork) {
+        (self.slots, self.halted) = (Some(slots), None);
+    }
+
+    /// The spares that are planned as new nodes.
+    pub fn joining(&self) -> impl Iterator<Item = Address> + '_ {
+        let joining = self.slots.iter().flat_map(|slots| &slots.plan.joining);
+        joining.map(|node| node.address)
     }
 
     pub fn is_retired(&self, node: &ClusterNodeId) -> bool {

@@ -19,6 +19,15 @@ enum Product {
     Valkey,
 }
 
+/// The commands for atomic migrations of slots. Both nodes must have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AtomicWay {
+    /// `CLUSTER MIGRATION`, at the node that takes the slots.
+    Redis,
+    /// `CLUSTER MIGRATESLOTS`, at the node that gives them.
+    Valkey,
+}
+
 /// Major and minor number.
 type Numbers = (u32, u32);
 
@@ -81,9 +90,31 @@ impl ServerRelease {
         self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
     }
 
-    /// Whether the instance has `CLUSTER GETSLOTMIGRATIONS`.
-    pub fn lists_migrations(&self) -> bool {
-        self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (9, 0)
+    /// How a node of a Redis Cluster moves many slots at once, if it can.
+    pub fn atomic_way(&self) -> Option<AtomicWay> {
+        let way = match self.product {
+            Product::Redis => AtomicWay::Redis,
+            Product::Valkey => AtomicWay::Valkey,
+        };
+        self.is_at_least((8, 4), (9, 0)).then_some(way)
+    }
+
+    /// Whether the instance has `CLUSTER SLOT-STATS`.
+    pub fn has_slot_stats(&self) -> bool {
+        self.is_at_least((8, 2), (8, 0))
+    }
+
+    pub fn has_functions(&self) -> bool {
+        self.is_at_least((7, 0), (0, 0))
+    }
+
+    /// Whether a replica knows which slots of its primary are open.
+    pub fn replicates_open_slots(&self) -> bool {
+        self.product == Product::Valkey && self.numbers().unwrap_or_default() >= (8, 0)
+    }
+
+    fn is_at_least(&self, redis: Numbers, valkey: Numbers) -> bool {
+        self.numbers().unwrap_or_default() >= if self.product == Product::Redis { redis } else { valkey }
     }
 
     /// Whether the instance closes the connections of its replicas when it becomes a replica.

@@ -2,11 +2,14 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// How many ranges are shown.
 const SHOWN: usize = 4;
 
 /// A set of slots, as ordered ranges that do not touch each other. Both ends belong to a range.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<(u16, u16)>")]
 pub struct Slots(Vec<(u16, u16)>);
 
 impl Slots {
@@ -15,6 +18,30 @@ impl Slots {
 
     pub fn all() -> Self {
         Self(vec![(0, Self::COUNT - 1)])
+    }
+
+    pub fn of(slots: impl IntoIterator<Item = u16>) -> Self {
+        slots.into_iter().map(|slot| (slot, slot)).collect()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = u16> + '_ {
+        self.ranges().flat_map(|(first, last)| first..=last)
+    }
+
+    pub fn contains(&self, slot: u16) -> bool {
+        let reaching = self.0.partition_point(|(_, last)| *last < slot);
+        self.0.get(reaching).is_some_and(|(first, _)| *first <= slot)
+    }
+
+    /// The lowest ones, at most so many.
+    #[must_use]
+    pub fn first_ones(&self, number: u64) -> Self {
+        Self::of(self.iter().take(usize::try_from(number).unwrap_or(usize::MAX)))
+    }
+
+    #[must_use]
+    pub fn common(&self, other: &Self) -> Self {
+        Self::shared([self, other])
     }
 
     pub fn is_empty(&self) -> bool {
@@ -83,6 +110,12 @@ impl FromIterator<(u16, u16)> for Slots {
     }
 }
 
+impl From<Vec<(u16, u16)>> for Slots {
+    fn from(ranges: Vec<(u16, u16)>) -> Self {
+        ranges.into_iter().collect()
+    }
+}
+
 /// `0-5460, 5462`: the first ranges.
 impl fmt::Display for Slots {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -110,6 +143,11 @@ mod tests {
         assert_eq!((some.to_string(), some.count()), ("0-5, 10-30".to_owned(), 27));
         assert_eq!(some.others().to_string(), "6-9, 31-16383");
         assert_eq!(some.others().others(), some);
+        assert_eq!(some.first_ones(8).to_string(), "0-5, 10-11");
+        assert_eq!(
+            [5, 6, 10, 31].map(|slot| some.contains(slot)),
+            [true, false, true, false]
+        );
         assert!(Slots::all().others().is_empty());
         assert_eq!(some.without(&slots(&[(3, 12)])).to_string(), "0-2, 13-30");
         let (second, third) = (slots(&[(5, 11), (29, 40)]), slots(&[(12, 12), (41, 41)]));

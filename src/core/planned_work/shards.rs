@@ -179,6 +179,17 @@ impl ClusterRow {
                 .iter()
                 .map(|_| "a takeover is under way".to_owned()),
         );
+        work.extend(cluster.work.slots.iter().map(|slots| {
+            // In steps of ten percent: a terminal prints each change of this line.
+            let (moved, all) = (slots.moved.count(), slots.moved.count() + slots.left().count());
+            match (&slots.ends, moved * 10 / all.max(1) * 10) {
+                (Some(_), _) => format!("the {} ends, and closes its slots", slots.goal),
+                (None, percent) if moved < all => {
+                    format!("{}: {percent} % of {} have moved", slots.goal, count(all, "slot"))
+                }
+                (None, _) => format!("the {} is under way", slots.goal),
+            }
+        }));
         // The last step of a replacement is not on record: it is left while a node lists the old one.
         let mut views = picture.into_iter().flat_map(ClusterPicture::answering);
         let is_listed = views.any(|(_, answers)| answers.view.others.keys().any(|id| cluster.work.is_retired(id)));

@@ -5,6 +5,7 @@
 //!                                                   recovery   the majority is lost, or all addresses are new
 //!                                                   primary    a primary moves
 //!                                                   replace    a spare takes the place of a node
+//!                                                   slots      slots move, and shards and replicas come and go
 //! ```
 //!
 //! Redis keeps its own failover. There are no tasks: going on after a new leader, and repairing, are both the next step.
@@ -19,6 +20,7 @@ mod replace;
 mod requests;
 mod scene;
 mod sightings;
+mod slots;
 mod spares;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -35,4 +37,8 @@ pub use recovery::{Witnesses, lost_nodes, strayed_replicas};
 pub use requests::{ClusterAction, ClusterPlan, ClusterRequest, MissingReport, check_request};
 pub use scene::ClusterScene;
 pub use sightings::{ClusterSightings, KnownClusters, NoAnswer};
+pub use slots::{
+    PlannedSlots, SetSlot, SlotAt, SlotFindings, SlotJob, SlotStep, SlotWish, adopt, big_key_bytes, destination,
+    needs_sizes, next_slot_step, note_fault, plan_founding, plan_slots, primary_for, turn_back, unsettled,
+};
 pub use spares::{choose_spare, spare_fault};

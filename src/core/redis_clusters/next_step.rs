@@ -6,14 +6,21 @@
 //! | something is wanted that is done, or impossible | take it off the record |
 //! | nodes answer at other addresses than the others know | introduce them |
 //! | an operator has given dead primaries up | promote their replicas |
+//! | slots are on their way | go on with them |
 //! | a primary is down, an election is open, nodes disagree | wait |
 //! | a primary is to move | move it |
 //! | a node is to be replaced, or was | replace it, and have it forgotten |
+//! | slots are to move | add nodes, begin the next slots, take nodes away |
 
 use std::fmt;
 
-use super::{ClusterScene, primary, recovery, replace};
-use crate::core::model::{Address, ClusterNodeId, ClusterWork, Facts, NodeAnswers, PromotionKind, Role, RunId};
+use super::{ClusterScene, SlotJob, primary, recovery, replace, slots};
+use crate::core::model::{
+    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, Facts, NodeAnswers, PromotionKind, Role, RunId, Slots,
+};
+
+/// The successor of a dead source holds writes for so long after each order, unless its slots are marked sooner.
+const HOLD_MS: Age = 3_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
@@ -31,6 +38,8 @@ pub enum Next {
 pub struct ClusterStep {
     pub work: Option<Box<ClusterWork>>,
     pub orders: Vec<ClusterOrder>,
+    /// Instead of both: what finds the change and the orders by further questions.
+    pub job: Option<Box<SlotJob>>,
 }
 
 /// An order to one process.
@@ -65,6 +74,17 @@ pub enum OrderKind {
     Forget(ClusterNodeId),
     /// `CLUSTER RESET HARD`, which deletes the data of a replica.
     Reset,
+    /// `CLUSTER ADDSLOTS` of all slots, to the first node of a new Redis Cluster.
+    Found,
+    /// Begins an atomic migration.
+    Migrate {
+        way: AtomicWay,
+        slots: Slots,
+        to: ClusterNodeId,
+    },
+    CancelMigration(AtomicWay),
+    /// `CLIENT PAUSE` of writes, to a replica.
+    HoldWrites,
 }
 
 impl ClusterOrder {
@@ -93,6 +113,27 @@ impl OrderKind {
             Self::Copy(primary) | Self::CopyAgain(primary) => texts(&["REPLICATE", primary.as_str()]),
             Self::Forget(node) => texts(&["FORGET", node.as_str()]),
             Self::Reset => texts(&["RESET", "HARD"]),
+            // Redis 6 has no ranges.
+            Self::Found => [
+                texts(&["ADDSLOTS"]),
+                Vec::from_iter((0..Slots::COUNT).map(|slot| slot.to_string())),
+            ]
+            .concat(),
+            Self::Migrate { way, slots, to } => {
+                let ends = slots.ranges().flat_map(<[u16; 2]>::from).map(|slot| slot.to_string());
+                match way {
+                    AtomicWay::Redis => [texts(&["MIGRATION", "IMPORT"]), ends.collect()].concat(),
+                    AtomicWay::Valkey => [
+                        texts(&["MIGRATESLOTS", "SLOTSRANGE"]),
+                        ends.collect(),
+                        texts(&["NODE", to.as_str()]),
+                    ]
+                    .concat(),
+                }
+            }
+            Self::CancelMigration(AtomicWay::Redis) => texts(&["MIGRATION", "CANCEL", "ALL"]),
+            Self::CancelMigration(AtomicWay::Valkey) => texts(&["CANCELSLOTMIGRATIONS"]),
+            Self::HoldWrites => return texts(&["CLIENT", "PAUSE", &HOLD_MS.to_string(), "WRITE"]),
         };
         std::iter::once("CLUSTER".to_owned()).chain(rest).collect()
     }
@@ -103,8 +144,9 @@ impl OrderKind {
         facts.cluster_enabled
             && match self {
                 Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || facts.primary_link_up),
-                Self::Join { .. } | Self::Copy(_) => !is_replica && facts.keys == 0,
-                Self::CopyAgain(_) => is_replica,
+                Self::Join { .. } | Self::Copy(_) | Self::Found => !is_replica && facts.keys == 0,
+                Self::CopyAgain(_) | Self::HoldWrites => is_replica,
+                Self::Migrate { .. } | Self::CancelMigration(_) => !is_replica,
                 Self::Reset => is_replica || facts.keys == 0,
                 Self::Meet { .. } | Self::Forget(_) => true,
             }
@@ -113,7 +155,10 @@ impl OrderKind {
 
 impl fmt::Display for OrderKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.words().join(" "))
+        const SHOWN: usize = 9;
+        let words = self.words();
+        let more = if words.len() > SHOWN { " ..." } else { "" };
+        write!(f, "{}{more}", words[..words.len().min(SHOWN)].join(" "))
     }
 }
 
@@ -123,12 +168,27 @@ impl Next {
     }
 
     pub(super) fn order(orders: Vec<ClusterOrder>) -> Self {
-        Self::Step(ClusterStep { work: None, orders })
+        Self::Step(ClusterStep {
+            orders,
+            ..ClusterStep::default()
+        })
+    }
+
+    pub(super) fn job(job: SlotJob) -> Self {
+        let job = Some(Box::new(job));
+        Self::Step(ClusterStep {
+            job,
+            ..ClusterStep::default()
+        })
     }
 
     pub(super) fn record_and_order(work: ClusterWork, orders: Vec<ClusterOrder>) -> Self {
         let work = Some(Box::new(work));
-        Self::Step(ClusterStep { work, orders })
+        Self::Step(ClusterStep {
+            work,
+            orders,
+            job: None,
+        })
     }
 
     /// The same, unless it is a step and something speaks against all steps.
@@ -160,6 +220,7 @@ pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
     primary::drop_ended(scene, &mut work);
     replace::drop_ended(scene, &mut work);
     recovery::drop_ended(scene, &mut work);
+    slots::drop_ended(scene, &mut work);
     if work != scene.cluster.work {
         return Next::record(work);
     }
@@ -168,7 +229,15 @@ pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
         return next.unless(|| scene.forbidden());
     }
     let planned = || primary::next(scene).or_else(|| replace::next(scene));
-    recovery::mend_addresses(scene)
-        .or_else(|| planned().unless(|| scene.unrest()))
-        .unless(|| scene.held())
+    let next = || match scene
+        .cluster
+        .work
+        .slots
+        .as_ref()
+        .and_then(|slots| Some((slots, slots.batch.as_ref()?)))
+    {
+        Some((slots, batch)) => slots::go_on(scene, slots, batch),
+        None => planned().unless(|| scene.unrest()).or_else(|| slots::next(scene)),
+    };
+    recovery::mend_addresses(scene).or_else(next).unless(|| scene.held())
 }

@@ -62,7 +62,11 @@ pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Insta
         let result = result.map(|result| result.map_err(|fault| fault.why().clone()));
         picture.outside.extend(result.map(|result| (address, result)));
     }
-    sightings.add_ages(&mut picture);
+    let batch = cluster.work.slots.as_ref().and_then(|slots| slots.batch.as_ref());
+    sightings.add_ages(
+        &mut picture,
+        &batch.map(|batch| batch.slots.clone()).unwrap_or_default(),
+    );
     picture
 }
 
@@ -134,7 +138,9 @@ fn add_slots(picture: &mut ClusterPicture, views: &[&ClusterView]) {
         node.slots = node.slots.without(&claimed);
     }
     picture.disputed = Slots::shared(claims());
-    picture.open = Slots::union(views.iter().map(|view| &view.open));
+    // Replicas of Valkey repeat the marks of their primaries, later.
+    let primaries = views.iter().filter(|view| view.own.primary.is_none());
+    picture.open = Slots::of(primaries.flat_map(|view| view.marks.keys().copied()));
     if !views.is_empty() {
         picture.uncovered = Slots::union(picture.nodes.values().map(|node| &node.slots)).others();
     }

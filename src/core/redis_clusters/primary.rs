@@ -95,6 +95,12 @@ pub(super) fn against(
         Some(format!("is not in sync: it is {} behind", data_size(behind)))
     } else if !is_known || node.is_suspected {
         Some("is not known to all primaries as its replica yet".to_owned())
+    } else if answers
+        .view
+        .line(primary_id)
+        .is_some_and(|line| line.slots != primary.slots)
+    {
+        Some("has not heard of the last slots that have moved".to_owned())
     } else {
         lasting_fault(scene, shard, id, purpose)
     }
@@ -167,7 +173,7 @@ pub(super) fn too_soon_ms(scene: &ClusterScene<'_>, shard: ShardNumber, replica:
 /// Why the move to a replica that may lead does not begin now.
 pub(super) fn not_now(scene: &ClusterScene<'_>, shard: ShardNumber, replica: &PictureNode) -> Option<Next> {
     let (_, primary) = scene.picture.primary(shard)?;
-    let migrates = |answers: &NodeAnswers| answers.migrates || !answers.view.open.is_empty();
+    let migrates = |answers: &NodeAnswers| answers.migrates || !answers.view.marks.is_empty();
     if primary.answers().is_some_and(migrates) {
         return Some(Next::Wait(format!("shard {shard}: its slots are open, or being moved")));
     }

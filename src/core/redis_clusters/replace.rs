@@ -33,7 +33,7 @@ impl ClusterScene<'_> {
 
     /// The record of a replacement that begins now.
     pub(super) fn replacement(&self, old: &ClusterNodeId, spare: Address, is_asked: bool) -> Option<Replacement> {
-        let (node, answers) = (self.picture.nodes.get(old)?, outside(self, spare)?);
+        let (node, answers) = (self.picture.nodes.get(old)?, self.outside(spare)?);
         Some(Replacement {
             shard: node.shard?,
             old: old.clone(),
@@ -45,14 +45,14 @@ impl ClusterScene<'_> {
     }
 }
 
-fn outside<'a>(scene: &ClusterScene<'a>, address: Address) -> Option<&'a NodeAnswers> {
-    scene.picture.outside.get(&address)?.as_deref().ok()
-}
-
 /// The answers of the spare, before and after it has joined. Then it may get another address.
 fn spare_of<'a>(scene: &ClusterScene<'a>, replacing: &Replacement) -> Option<&'a NodeAnswers> {
     let joined = scene.picture.nodes.get(&replacing.spare).and_then(PictureNode::answers);
-    joined.or_else(|| outside(scene, replacing.spare_address).filter(|answers| answers.view.id == replacing.spare))
+    joined.or_else(|| {
+        scene
+            .outside(replacing.spare_address)
+            .filter(|answers| answers.view.id == replacing.spare)
+    })
 }
 
 pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
@@ -132,7 +132,7 @@ fn go_on(scene: &ClusterScene<'_>, replacing: &Replacement) -> Next {
     Next::record(work)
 }
 
-fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Address) {
+pub(super) fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Address) {
     work.retired.push((id.clone(), address));
     let excess = work.retired.len().saturating_sub(RETIRED_MAX);
     work.retired.drain(..excess);
@@ -143,7 +143,7 @@ fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Address) {
 fn clear_retired(scene: &ClusterScene<'_>) -> Option<Next> {
     let picture = scene.picture;
     scene.cluster.work.retired.iter().find_map(|(id, address)| {
-        if let Some(answers) = outside(scene, *address).filter(|answers| answers.view.id == *id) {
+        if let Some(answers) = scene.outside(*address).filter(|answers| answers.view.id == *id) {
             return may_reset(scene, answers).then(|| {
                 let mut work = scene.work();
                 work.freed.insert(*address);
@@ -162,15 +162,19 @@ fn clear_retired(scene: &ClusterScene<'_>) -> Option<Next> {
     })
 }
 
-/// Whether a replaced node has nothing that is needed: it is a replica whose primary has another copy in sync, or a spare that died
-/// before its copy.
+/// Whether a replaced node has nothing that is needed: it is a replica whose primary has another copy in sync, or a node without
+/// keys and slots. One that leaves by plan needs no other copy if its shard is to have none.
 fn may_reset(scene: &ClusterScene<'_>, retired: &NodeAnswers) -> bool {
     let picture = scene.picture;
     let primary = retired.view.own.primary.as_ref();
     let shard = primary.and_then(|primary| picture.nodes.get(primary)?.shard);
-    match retired.facts.role {
-        Role::Replica => shard.is_some_and(|shard| picture.copies(shard).next().is_some()),
-        Role::Primary => retired.facts.keys == 0 && !retired.facts.loading && retired.view.own.slots.is_empty(),
+    let mut planned = scene.cluster.work.slots.iter();
+    let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
+    let is_kept = |shard| picture.copies(shard).next().is_some() || leaves && picture.replicas(shard).next().is_none();
+    let is_empty = retired.facts.keys == 0 && !retired.facts.loading && retired.view.own.slots.is_empty();
+    match (retired.facts.role, shard) {
+        (Role::Replica, Some(shard)) => is_kept(shard),
+        (Role::Replica, None) | (Role::Primary, _) => is_empty,
     }
 }
 

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterScene, Next, Purpose, Witnesses, choose_spare, primary, recovery, spare_fault, strayed_replicas, successors,
+    ClusterScene, Next, Purpose, SlotFindings, Witnesses, choose_spare, primary, recovery, slots, spare_fault,
+    strayed_replicas, successors,
 };
 use crate::core::model::{
-    Address, Age, ClusterNodeId, ClusterWork, NodeId, PictureNode, Presence, Recovery, RedisClusterName, ShardNumber,
-    ShardWish,
+    Address, Age, ClusterNodeId, ClusterWork, Measure, NodeId, PictureNode, Presence, Recovery, RedisClusterName,
+    ShardNumber, ShardWish,
 };
 use crate::core::state::Zones;
 use crate::core::text::{are, count, data_size, span};
@@ -38,6 +39,10 @@ pub enum ClusterAction {
     Replace { old: Address, by: Option<Address> },
     /// Replicas replace the dead primaries, and nodes with new addresses, which are `at`, find each other.
     Takeover { at: BTreeSet<Address> },
+    /// Open and disputed slots are closed. Of keys that two nodes have, the copies on `keep` stay.
+    Close { keep: Option<Address> },
+    /// Slots move until the shards are even.
+    Reshard(Measure),
 }
 
 /// The primaries that a node of cfgserver misses, and for how long: it sends that to the leader.
@@ -65,6 +70,7 @@ pub fn check_request(
     scene: &ClusterScene<'_>,
     action: &ClusterAction,
     (me, witnesses): (NodeId, &Witnesses),
+    found: &SlotFindings,
 ) -> (ClusterPlan, ClusterWork) {
     let mut check = Check {
         scene,
@@ -75,6 +81,8 @@ pub fn check_request(
         ClusterAction::Promote(address) => check.promote(*address),
         ClusterAction::Replace { old, by } => check.replace(*old, *by),
         ClusterAction::Takeover { at } => check.take_over(at, me, witnesses),
+        ClusterAction::Close { keep } => slots::close(&mut check, *keep, found),
+        ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, found),
     }
     let Check { mut plan, work, .. } = check;
     plan.name = scene.cluster.name.to_string();
@@ -82,18 +90,18 @@ pub fn check_request(
     (plan, work)
 }
 
-struct Check<'a> {
-    scene: &'a ClusterScene<'a>,
+pub(super) struct Check<'a> {
+    pub(super) scene: &'a ClusterScene<'a>,
     plan: ClusterPlan,
-    work: ClusterWork,
+    pub(super) work: ClusterWork,
 }
 
 impl<'a> Check<'a> {
-    fn refuse(&mut self, why: impl IntoIterator<Item = String>) {
+    pub(super) fn refuse(&mut self, why: impl IntoIterator<Item = String>) {
         self.plan.refused.extend(why);
     }
 
-    fn say(&mut self, line: String) {
+    pub(super) fn say(&mut self, line: String) {
         self.plan.lines.push(line);
     }
 
@@ -106,12 +114,12 @@ impl<'a> Check<'a> {
     }
 
     /// What speaks against any planned work now.
-    fn refuse_if_busy(&mut self) {
+    pub(super) fn refuse_if_busy(&mut self) {
         let (scene, work) = (self.scene, &self.scene.cluster.work);
         let is_busy = work.is_open() || work.moving.is_some();
         let name = &scene.cluster.name;
-        let busy =
-            is_busy.then(|| format!("other work is under way in {name}: it may go when cfgserver changes --wait ends"));
+        let busy = is_busy
+            .then(|| format!("other work is under way in {name}: it may go when cfgserver changes --watch ends"));
         self.refuse([scene.held(), busy, scene.unrest()].into_iter().flatten());
     }
 
@@ -180,8 +188,8 @@ impl<'a> Check<'a> {
             "" => String::new(),
             zone => format!("zone {zone}, "),
         };
-        let bytes = picture.primary(shard).and_then(|(_, primary)| primary.facts());
-        let size = data_size(bytes.map_or(0, |facts| facts.memory.used));
+        let last = picture.primary(shard).and_then(|(_, primary)| primary.last.as_ref());
+        let size = last.map_or("the data".to_owned(), |last| data_size(last.facts.memory.used));
         let others = count(picture.nodes.len() as u64, "node");
         let runs = picture.nodes.get(id).is_some_and(PictureNode::is_up);
         let reset = if runs {

@@ -1,7 +1,8 @@
 //! Everything that a decision about one Redis Cluster goes by.
 
 use crate::core::model::{
-    Address, Age, ClusterPicture, ClusterWork, Mode, PictureNode, PlannedWork, RedisCluster, Times, Timestamp,
+    Address, Age, ClusterPicture, ClusterWork, Mode, NodeAnswers, PictureNode, PlannedWork, RedisCluster, SlotWork,
+    Times, Timestamp,
 };
 use crate::core::state::State;
 
@@ -14,10 +15,48 @@ pub struct ClusterScene<'a> {
     pub times: Times,
 }
 
-impl ClusterScene<'_> {
+impl<'a> ClusterScene<'a> {
     /// A copy of the work, to change.
     pub(super) fn work(&self) -> ClusterWork {
         self.cluster.work.clone()
+    }
+
+    /// A copy of the work with a change of that on slots.
+    pub(super) fn work_with(&self, change: impl FnOnce(&mut SlotWork)) -> ClusterWork {
+        let mut work = self.work();
+        if let Some(slots) = &mut work.slots {
+            change(slots);
+        }
+        work
+    }
+
+    /// The answers of a spare, or of a former node.
+    pub(super) fn outside(&self, address: Address) -> Option<&'a NodeAnswers> {
+        self.picture.outside.get(&address)?.as_deref().ok()
+    }
+
+    /// Why keys do not move: that takes the word of every primary.
+    pub(super) fn missing_primary(&self) -> Option<String> {
+        // A former primary that is back has old keys, and claims their slots.
+        let mut nodes = self
+            .picture
+            .nodes
+            .iter()
+            .filter(|(id, node)| node.shard.is_some() && !self.picture.is_primary(id));
+        let former = nodes.find(|(_, node)| node.answers().is_some_and(|its| its.view.own.primary.is_none()));
+        let former = former.map(|(_, node)| format!("{} has not heard of its successor yet", node.address));
+        self.absent_primary(|node| node.is_up() && !node.is_suspected)
+            .or(former)
+    }
+
+    fn absent_primary(&self, is_there: impl Fn(&PictureNode) -> bool) -> Option<String> {
+        let (shard, _, node) = self.picture.primaries().find(|(.., node)| !is_there(node))?;
+        let what = if node.is_up() {
+            "counts as failed for other nodes"
+        } else {
+            "does not answer"
+        };
+        Some(format!("{}, the primary of shard {shard}, {what}", node.address))
     }
 
     pub(super) fn is_drained(&self, address: Address) -> bool {
@@ -56,13 +95,8 @@ impl ClusterScene<'_> {
         // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
         let is_reached_by_others =
             |node: &PictureNode| !node.is_suspected && node.missing_ms().is_none_or(|ms| ms >= 2 * self.election_ms());
-        if let Some((shard, _, node)) = picture.primaries().find(|(.., node)| !is_reached_by_others(node)) {
-            let what = if node.is_up() {
-                "counts as failed for other nodes"
-            } else {
-                "does not answer"
-            };
-            return Some(format!("{}, the primary of shard {shard}, {what}", node.address));
+        if let Some(why) = self.absent_primary(is_reached_by_others) {
+            return Some(why);
         }
         if !picture.has_majority_without(|_, node| !node.is_up()) {
             return Some("fewer than a majority of the primaries answer".to_owned());

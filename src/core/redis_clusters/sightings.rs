@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Witnesses;
 use crate::core::model::{
-    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, Instant, NodeAnswers, RedisClusterName,
+    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, Instant, NodeAnswers, RedisClusterName, Slots,
 };
 
 /// Why an address gave no answers.
@@ -33,6 +33,8 @@ pub struct ClusterSightings {
     disagree_since: Option<Instant>,
     /// The first open slot, and since when it is.
     open_since: Option<(u16, Instant)>,
+    /// When slots were last on their way that cfgserver had not sent.
+    others_migrated_at: Option<Instant>,
 }
 
 #[derive(Clone, Debug)]
@@ -103,9 +105,17 @@ impl ClusterSightings {
         missing.map(|(id, since)| (id.clone(), now.since(*since))).collect()
     }
 
-    /// Adds to a picture for how long nodes have disagreed, and a slot has been open.
-    pub(super) fn add_ages(&mut self, picture: &mut ClusterPicture) {
+    /// Adds to a picture for how long nodes have disagreed, and a slot has been open. cfgserver moves the slots `own`.
+    pub(super) fn add_ages(&mut self, picture: &mut ClusterPicture, own: &Slots) {
         let now = picture.at;
+        let migrations = || picture.answering().flat_map(|(_, answers)| &answers.migrations);
+        let is_foreign = |slots: &Slots| !slots.without(own).is_empty();
+        if is_foreign(&picture.open)
+            || migrations().any(|one| one.is_running && one.is_led_here && is_foreign(&one.slots))
+        {
+            self.others_migrated_at = Some(now);
+        }
+        picture.others_migrated_ms = self.others_migrated_at.map(|at| now.since(at));
         self.disagree_since = (!picture.disagreeing.is_empty()).then(|| self.disagree_since.unwrap_or(now));
         self.open_since = picture.open.first().map(|slot| {
             let known = self.open_since.filter(|(known, _)| *known == slot);

@@ -84,6 +84,7 @@ pub fn choose_spare(scene: &ClusterScene<'_>, shard: ShardNumber, old: &ClusterN
     for address in scene.cluster.spares() {
         let placed_badly = || match address.ip {
             _ if scene.is_drained(address) => Some("stands on a drained host".to_owned()),
+            _ if scene.cluster.work.joining().any(|other| other == address) => Some("becomes a new node".to_owned()),
             ip if hosts.first() == Some(&ip) => Some("stands on the host of the primary".to_owned()),
             _ => None,
         };

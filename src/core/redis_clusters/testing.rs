@@ -16,7 +16,7 @@ use crate::core::detection::parse_info;
 use crate::core::model::{
     Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, ClusterSettings, ClusterView, ClusterWork, Facts,
     Failing, Instant, KnownNode, NodeAnswers, NodeLine, PlannedWork, RedisCluster, RedisClusterConfig,
-    RedisClusterName, ReplaceAfter, Role, Slots, Times, Timestamp,
+    RedisClusterName, ReplaceAfter, Role, SlotMark, Slots, Times, Timestamp,
 };
 use crate::core::redis_clusters::{ClusterScene, ClusterSightings, NoAnswer, draw, known_nodes};
 use crate::core::state::{
@@ -117,7 +117,7 @@ fn answers(node: u8) -> NodeAnswers {
             id: id(node),
             own,
             others: others.map(|other| (id(other), line(other))).collect(),
-            open: Slots::default(),
+            marks: BTreeMap::new(),
             has_handshake: false,
         },
         settings: ClusterSettings {
@@ -126,6 +126,7 @@ fn answers(node: u8) -> NodeAnswers {
         },
         replica_ages: None,
         migrates: false,
+        migrations: Vec::new(),
     }
 }
 
@@ -153,9 +154,10 @@ impl Bench {
                 seeds: vec![at(1).to_string()],
                 spares: vec![at(7), at(8)],
                 replace_after: ReplaceAfter::Ms(REPLACE_AFTER_MS),
-                settings: Vec::new(),
+                ..RedisClusterConfig::default()
             }),
             nodes: Some(BTreeMap::from([(id(1), seed)])),
+            begins: None,
         };
         bench.apply(applied);
         bench.look();
@@ -179,7 +181,12 @@ impl Bench {
         let (on, mut config) = (self.cluster().changed, self.cluster().config.clone());
         change(&mut config);
         let (config, nodes) = (Some(config), None);
-        self.apply(AppliedRedisCluster { on, config, nodes });
+        self.apply(AppliedRedisCluster {
+            on,
+            config,
+            nodes,
+            begins: None,
+        });
     }
 
     /// Puts these hosts into one zone, and the others into another one.
@@ -265,6 +272,11 @@ impl Bench {
 
     pub(in crate::core) fn facts(&mut self, node: u8) -> &mut Facts {
         Arc::make_mut(&mut self.answers(node).facts)
+    }
+
+    /// A node imports a slot.
+    pub(in crate::core) fn open(&mut self, node: u8, slot: u16) {
+        self.answers(node).view.marks.insert(slot, SlotMark::Importing);
     }
 
     /// The line of a node in the view of another one.

@@ -58,7 +58,7 @@ const PICTURES: &[Case] = &[
         |b| { b.promote(4, 1); let own = &mut b.answers(1).view.own; (own.primary, own.slots, own.epoch) = (None, slots(0, 4_999), 1) },
         "4, 1 | 2, 5 | 3, 6 | disputed 0-4999 |.."),
     ("slots without an owner", |b| b.tell_all(1, |line| line.slots = slots(10, 4_999)), "1, 4 | 2, 5 | 3, 6 | uncovered 0-9"),
-    ("an open slot", |b| b.answers(2).view.open = slots(7, 7), "1, 4 | 2, 5 | 3, 6 | open 7"),
+    ("an open slot", |b| b.open(2, 7), "1, 4 | 2, 5 | 3, 6 | open 7"),
     ("a node names other slots", |b| b.belief(5, 1).slots = slots(0, 9), "1, 4 | 2, 5 | 3, 6 | 5 disagrees"),
     ("a node lacks another one", |b| _ = b.answers(2).view.others.remove(&id(6)), "1, 4 | 2, 5 | 3, 6 | 2 disagrees"),
     ("a spare has met the others", |b| b.meet(8), "1, 4 | 2, 5 | 3, 6 | idle 8"),

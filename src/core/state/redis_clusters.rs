@@ -2,7 +2,7 @@
 //!
 //! What does not live here: which change comes next (`core/redis_clusters`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::apply::Change;
 use super::outcome::Rejection;
 use crate::core::model::{
-    ClusterWork, KnownNodes, RedisCluster, RedisClusterConfig, RedisClusterName, Revision, ShardNumber, ShardWish,
+    Address, ClusterWork, KnownNodes, RedisCluster, RedisClusterConfig, RedisClusterName, Revision, ShardNumber,
+    ShardWish, SlotGoal, SlotWork,
 };
 
 /// From this level on all nodes keep Redis Clusters.
@@ -34,9 +35,9 @@ pub enum RedisClusterChange {
         on: Revision,
         work: Box<ClusterWork>,
     },
-    /// `CFG CHANGES RESUME`: the next move need not wait.
+    /// `CFG CHANGES RESUME`: the next move need not wait, and work on slots that has ended early begins again.
     Resume,
-    /// `CFG CHANGES CANCEL`
+    /// `CFG CHANGES CANCEL`: work ends, and that which has ended early is not shown any more.
     Cancel,
 }
 
@@ -50,6 +51,9 @@ pub struct AppliedRedisCluster {
     /// The nodes that its seeds lead to, if it is new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes: Option<KnownNodes>,
+    /// The work that gives it the shape of the file, with spares beside those of the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begins: Option<(SlotGoal, BTreeSet<Address>)>,
 }
 
 pub(super) fn apply(
@@ -74,8 +78,16 @@ pub(super) fn apply(
             }
             cluster.work.clone_from(work);
         }
-        RedisClusterChange::Resume => cluster.work.given_up = None,
-        RedisClusterChange::Cancel => cluster.work.cancel(),
+        RedisClusterChange::Resume => {
+            cluster.work.given_up = None;
+            if let Some(halted) = cluster.work.halted.take_if(|halted| halted.goal != SlotGoal::Close) {
+                cluster.work.begin(SlotWork::new(halted.goal, change.now()));
+            }
+        }
+        RedisClusterChange::Cancel => {
+            cluster.work.halted = None;
+            cluster.work.cancel();
+        }
     }
     if cluster != **known {
         change.put_redis_cluster(cluster);
@@ -92,6 +104,11 @@ pub(super) fn configure(
     if known.as_ref().map_or(0, |cluster| cluster.changed) != wanted.on {
         return Err(Rejection::Moved);
     }
+    // Work on slots that began since the plan was made would leave them open.
+    let is_busy = known.as_ref().is_some_and(|cluster| cluster.work.slots.is_some());
+    if is_busy && (wanted.begins.is_some() || wanted.config.is_none()) {
+        return Err(Rejection::Moved);
+    }
     let Some(config) = wanted.config.clone() else {
         change.take_redis_cluster(name);
         return Ok(());
@@ -99,11 +116,17 @@ pub(super) fn configure(
     if change.state.group_named(name.as_str()).is_some() || change.state.pool(name.as_str()).is_some() {
         return Err(Rejection::DuplicateName);
     }
-    let (nodes, work) = match (&wanted.nodes, known) {
+    let is_reshaped = known.as_ref().is_some_and(|known| known.config.shape != config.shape);
+    let (nodes, mut work) = match (&wanted.nodes, known) {
         (Some(nodes), _) => (nodes.clone(), ClusterWork::default()),
         (None, Some(known)) => (known.nodes.clone(), known.work.clone()),
         (None, None) => return Err(Rejection::Invalid),
     };
+    work.halted.take_if(|_| is_reshaped);
+    if let Some((goal, spares)) = &wanted.begins {
+        work.begin(SlotWork::new(*goal, change.now()));
+        work.freed.extend(spares);
+    }
     change.put_redis_cluster(RedisCluster {
         name: name.clone(),
         version: change.revision,

@@ -55,7 +55,7 @@ pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, Server
 pub use groups::{GroupList, ListedGroup, Only, Shared};
 pub use keepers::KEEPER;
 pub use proxies::{ProxyPool, ProxyRow};
-pub use redis_clusters::{ClusterNodeRow, RedisClusterRow, RedisClusterStatus, SpareRow};
+pub use redis_clusters::{ClusterNodeRow, RedisClusterRow, RedisClusterStatus, SlotChange, SpareRow};
 pub use self_check::{ClientLoad, SelfCheck};
 pub use survey::Survey;
 pub use whole::{Document, NamedStatus, Whole};

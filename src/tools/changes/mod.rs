@@ -15,8 +15,10 @@ pub use options::{
     BALANCE_HELP, BalanceOptions, ChangesWanted, DRAIN_HELP, DrainOptions, DrainedHosts, FORGET_PROXY_HELP,
     ForgetProxyOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,
 };
+pub(super) use redis_cluster::wait_for_shape;
 pub use redis_cluster::{
-    PromoteOptions, REDIS_CLUSTER_HELP, RecoverOptions, ReplaceOptions, promote, recover, replace,
+    CloseOptions, PromoteOptions, REDIS_CLUSTER_HELP, RecoverOptions, ReplaceOptions, ReshardOptions, close, promote,
+    recover, replace, reshard,
 };
 pub use region::{balance, switch, take_over};
 pub(super) use run::{Progress, left};

@@ -1,10 +1,10 @@
-//! `cfgserver redis-cluster promote`, `replace` and `takeover`: shows what happens, asks, and waits until it has.
+//! `cfgserver redis-cluster promote`, `replace`, `takeover`, `close` and `reshard`: shows what happens, asks, and waits until it has.
 
 use std::io::{IsTerminal, stdin};
 use std::time::Duration;
 
 use anyhow::bail;
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::run::{NeedsOption, Progress, carry_out, change, is_confirmed, left_by_now, refused};
 use crate::core::model::{Address, Age, Slots};
@@ -27,12 +27,15 @@ Examples:
   cfgserver redis-cluster replace 10.2.0.4:7001 --by 10.2.0.9:7001   # a spare takes the place of a node, dead or alive
   cfgserver redis-cluster takeover carts                             # most primaries are dead
   cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # all nodes have new addresses
+  cfgserver redis-cluster close carts                                # slots are open
+  cfgserver redis-cluster reshard carts --check                      # what it takes to make the shards even
 
 cfgserver status NAME shows a Redis Cluster; drain and balance move its primaries as those of groups.
+The number of its shards and replicas stands in the fleet file.
 
 Exit codes: 0 done, 2 something is left, 1 refused or failed, 64 invalid command line.";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct Asking {
     /// Show what would happen, and do nothing
     #[arg(long)]
@@ -77,6 +80,36 @@ pub struct RecoverOptions {
     /// Where its nodes are now, if they have new addresses
     #[arg(long, value_name = "HOST:PORT[,...]", value_delimiter = ',')]
     at: Vec<Address>,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Debug, Args)]
+pub struct CloseOptions {
+    /// The Redis Cluster
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Of keys that two nodes have, the copies on this one stay; the others are deleted
+    #[arg(long, value_name = "HOST:PORT")]
+    keep: Option<Address>,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum By {
+    Memory,
+    Load,
+}
+
+#[derive(Debug, Args)]
+pub struct ReshardOptions {
+    /// The Redis Cluster
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// What the shards are to have alike. Load is known where the servers have cluster-slot-stats-enabled
+    #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
+    by: By,
     #[command(flatten)]
     asking: Asking,
 }
@@ -133,6 +166,53 @@ pub fn recover(options: &RecoverOptions, operator: &Operator, nodes: &Nodes) -> 
     carry_out(nodes, work.run(operator, nodes))
 }
 
+pub fn close(options: &CloseOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let keep = options.keep.map(|keep| keep.to_string());
+    let keep = keep.iter().flat_map(|keep| ["KEEP", keep]);
+    let work = Work {
+        words: ["CLOSE", &options.name].into_iter().chain(keep).collect(),
+        asking: &options.asking,
+        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster close", "Close them?"),
+        is_done: &has_moved_slots,
+        done: "the slots are closed".to_owned(),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let by = match options.by {
+        By::Memory => "MEMORY",
+        By::Load => "LOAD",
+    };
+    let work = Work {
+        words: vec!["RESHARD", &options.name, "BY", by],
+        asking: &options.asking,
+        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
+        is_done: &has_moved_slots,
+        done: "the slots have moved".to_owned(),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+fn has_moved_slots(status: &RedisClusterStatus) -> bool {
+    status.redis_cluster.slot_change.is_none() && status.halted.is_empty()
+}
+
+/// Waits until a Redis Cluster has the shards and replicas of the fleet file.
+pub(in crate::tools) async fn wait_for_shape(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
+    let work = Work {
+        words: Vec::new(),
+        asking: &Asking {
+            json,
+            ..Asking::default()
+        },
+        is_wanted: &|| Ok(true),
+        is_done: &has_moved_slots,
+        done: format!("redis cluster {name} has its shards and replicas"),
+    };
+    work.wait(nodes, name).await
+}
+
 /// One request, from its plan to its result.
 struct Work<'a> {
     words: Vec<&'a str>,
@@ -187,13 +267,21 @@ impl Work<'_> {
                 if !self.asking.json {
                     progress.show(&left, &clock, nodes);
                 }
-            } else if let Ok(status) = nodes.document::<RedisClusterStatus>(&["CFG", "STATUS", name]).await?
-                && (self.is_done)(&status)
-            {
-                if !self.asking.json {
-                    say(&format!("{}\n", self.done));
+            } else if let Ok(status) = nodes.document::<RedisClusterStatus>(&["CFG", "STATUS", name]).await? {
+                if (self.is_done)(&status) {
+                    if !self.asking.json {
+                        say(&format!("{}\n", self.done));
+                    }
+                    return Ok(DONE);
                 }
-                return Ok(DONE);
+                // Only work on slots says why it has ended.
+                if (self.is_done)(&RedisClusterStatus {
+                    halted: String::new(),
+                    ..status.clone()
+                }) {
+                    nodes.complain(&format!("cfgserver: {}", status.halted));
+                    return Ok(FAILED);
+                }
             }
             if clock.now().since(worked_at) >= SHOWN_MS {
                 nodes.complain(&format!(

@@ -17,8 +17,8 @@ use super::{
     ApplyOptions, Detail, Parsed, PlanOptions, SourceFile, parse, show_changes, show_other_modes, show_plan,
     show_refusal, to_toml,
 };
-use crate::core::fleet::{ALLOW_REVERT, FleetPlan, FleetRefusal, FleetRequest, Unfinished};
-use crate::core::model::{Age, HostPort, Timestamp};
+use crate::core::fleet::{ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, Unfinished};
+use crate::core::model::{Age, GroupName, HostPort, Timestamp};
 use crate::core::planned_work::{PlannedStatus, SplitPhase};
 use crate::core::sentinel::errors::OUTCOME_UNKNOWN;
 use crate::core::text::have;
@@ -26,7 +26,7 @@ use crate::platform::clock::Clock;
 use crate::platform::complain;
 use crate::redis::{self, LinkError};
 use crate::tools::ask::{DONE, FAILED, FLEET_LIMIT, LEFT, Node, USAGE, block_on};
-use crate::tools::changes::Progress;
+use crate::tools::changes::{Progress, wait_for_shape};
 use crate::tools::login::Nodes;
 use crate::tools::operator::Operator;
 use crate::tools::{NOTHING_DONE, ask, is_agreed, read_file, say, say_plainly};
@@ -243,7 +243,13 @@ pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nod
             false => DONE,
         };
         let parted = if parts { LEFT } else { DONE };
-        Ok(left(&applied).max(settings).max(parted))
+        let mut code = left(&applied).max(settings).max(parted);
+        for change in &applied.changes {
+            if let FleetPlanLine::ReshapeRedisCluster { name, .. } = change {
+                code = code.max(wait_for_shape(nodes, name.as_str(), options.json).await?);
+            }
+        }
+        Ok(code)
     })
 }
 
@@ -305,6 +311,25 @@ impl Node {
         Ok(())
     }
 
+    /// The groups that still have an instance which is not on its way out any more. No plan shows that: members may be attached by hand.
+    async fn not_left(&mut self, before: &[Unfinished], plan: &FleetPlan) -> Vec<GroupName> {
+        let ended = Vec::from_iter(before.iter().filter(|one| one.leaves && !plan.unfinished.contains(one)));
+        if ended.is_empty() {
+            return Vec::new();
+        }
+        let groups = self
+            .fleet::<Fleet>(&["CFG", "FLEET"])
+            .await
+            .map(|fleet| fleet.groups)
+            .unwrap_or_default();
+        let stays = |one: &&Unfinished| {
+            groups
+                .get(&one.group)
+                .is_some_and(|group| group.instances.contains(&one.instance))
+        };
+        ended.into_iter().filter(stays).map(|one| one.group.clone()).collect()
+    }
+
     /// Waits until every instance has a copy of the data. Returns what is left when nothing moves any more, and whether groups are
     /// still to part. A leader or a node that goes away meanwhile does not end the wait.
     async fn wait(
@@ -317,6 +342,7 @@ impl Node {
         let (clock, json, files) = (Clock::start(), options.json, options.names());
         let mut left: Option<Vec<Unfinished>> = None;
         let (mut since, mut progress) = (clock.now(), Progress::default());
+        let mut stayed = BTreeSet::new();
         loop {
             let is_late = clock.now().since(since) >= PATIENCE_MS;
             match self.plan(request).await {
@@ -329,12 +355,14 @@ impl Node {
                     // Somebody has cancelled their moves: they have the instances that they had.
                     let is_move = |name: &str| ["instances", "split"].contains(&name);
                     let kept = plan.kept.iter().filter(|kept| is_move(&kept.value.name));
+                    let mut before = left.take().unwrap_or_default();
+                    stayed.extend(self.not_left(&before, &plan).await);
                     let cancelled: BTreeSet<&str> = kept
                         .map(|kept| kept.of.as_str())
                         .filter(|group| moved.contains(*group))
+                        .chain(stayed.iter().map(GroupName::as_str))
                         .collect();
                     let is_cancelled = |instance: &Unfinished| cancelled.contains(instance.group.as_str());
-                    let mut before = left.take().unwrap_or_default();
                     before.retain(|instance| !is_cancelled(instance));
                     let joined = before.iter().filter(|instance| !plan.unfinished.contains(instance));
                     let joined: Vec<&Unfinished> = joined.collect();

@@ -161,6 +161,24 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
                 let values: Vec<String> = values.iter().map(shown).collect();
                 _ = writeln!(text, "~ redis cluster {name}: {}", values.join("; "));
             }
+            FleetPlanLine::ReshapeRedisCluster {
+                name,
+                shards_before,
+                shards,
+                lines,
+            } => {
+                let before = if shards_before == shards {
+                    String::new()
+                } else {
+                    format!("{shards_before} -> ")
+                };
+                _ = writeln!(
+                    text,
+                    "~ redis cluster {name}: {before}{}",
+                    count(*shards as u64, "shard")
+                );
+                lines.iter().for_each(|line| _ = writeln!(text, "    {line}"));
+            }
             FleetPlanLine::RemoveRedisCluster { name } => _ = writeln!(text, "- redis cluster {name}"),
             FleetPlanLine::ChangeZones => text.push_str("~ zones\n"),
             FleetPlanLine::ChangeRegions => text.push_str("~ regions\n"),

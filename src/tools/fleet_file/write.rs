@@ -153,9 +153,11 @@ pub(super) fn redis_cluster_section(name: &RedisClusterName, config: &RedisClust
 pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator<Item = (&'static str, String)> {
     let replace_after = Some(config.replace_after).filter(|after| !is_default(after));
     let values = [
-        ("seeds", Some(list(&config.seeds))),
+        ("seeds", (!config.seeds.is_empty()).then(|| list(&config.seeds))),
         ("spares", (!config.spares.is_empty()).then(|| list(&config.spares))),
         ("replace-after", replace_after.map(|after| quoted(&after.to_string()))),
+        ("shards", config.shape.shards.map(|shards| shards.to_string())),
+        ("replicas", config.shape.replicas.map(|replicas| replicas.to_string())),
     ];
     values.into_iter().filter_map(|(option, value)| Some((option, value?)))
 }

@@ -4,7 +4,7 @@ use super::columns::{Column, Side, head, memory, table, without_leader};
 use super::show::put;
 use crate::core::model::Slots;
 use crate::core::status::{ClusterNodeRow, Health, InstanceState, RedisClusterRow, RedisClusterStatus};
-use crate::core::text::{count, span};
+use crate::core::text::{count, data_size, span};
 use crate::tools::fleet_file::Detail;
 
 /// Rows of a table without `--full`.
@@ -76,7 +76,13 @@ fn nodes(rows: &[ClusterNodeRow], detail: Detail) -> String {
         _ => "unknown".to_owned(),
     };
     let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-    let columns: [Column<'_, ClusterNodeRow>; 9] = [
+    let slot = |slot: Option<u16>, text: String| slot.map(|slot| format!("{slot}: {text}")).unwrap_or_default();
+    let largest = |row: &ClusterNodeRow| match row.notable.largest_slot_bytes {
+        0 => slot(row.notable.largest_slot, count(row.notable.largest_slot_keys, "key")),
+        bytes => slot(row.notable.largest_slot, data_size(bytes)),
+    };
+    let hottest = |row: &ClusterNodeRow| slot(row.notable.hottest_slot, span(row.notable.hottest_slot_cpu_ms));
+    let columns: [Column<'_, ClusterNodeRow>; 11] = [
         ("SHARD", Side::Right, &|row| number(row.shard.map(u64::from))),
         ("NODE", Side::Left, &|row| row.address.clone()),
         ("ZONE", Side::Left, &|row| row.zone.clone()),
@@ -87,6 +93,8 @@ fn nodes(rows: &[ClusterNodeRow], detail: Detail) -> String {
         }),
         ("KEYS", Side::Right, &|row| number(row.keys)),
         ("MEMORY", Side::Left, &|row| memory(&row.memory)),
+        ("LARGEST SLOT", Side::Left, &largest),
+        ("HOTTEST SLOT", Side::Left, &hottest),
         ("VERSION", Side::Left, &|row| row.version.clone()),
     ];
     table(&columns, rows, detail, ROWS_MAX, "--full", 0)

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::values::{header, name, run_id, v4, v6};
 use crate::core::fleet::FleetRequest;
 use crate::core::model::{
-    ClusterNodeId, ClusterWork, GivenUpMove, KnownNode, KnownNodes, Mode, PromotionKind, Recovery, RedisCluster,
-    RedisClusterConfig, ReplaceAfter, Replacement, Setting, ShardMove, ShardWish, Timestamp,
+    ClusterNodeId, ClusterShape, ClusterWork, EarlyEnd, GivenUpMove, HaltedWork, JoiningNode, KnownNode, KnownNodes,
+    Measure, Mode, PromotionKind, Recovery, RedisCluster, RedisClusterConfig, ReplaceAfter, Replacement, Setting,
+    ShardMove, ShardWish, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute, SlotWork, Slots, Timestamp,
 };
 use crate::core::planned_work::PlannedRequest;
 use crate::core::redis_clusters::{ClusterAction, ClusterRequest, MissingReport};
@@ -24,6 +25,10 @@ fn config() -> RedisClusterConfig {
         seeds: vec!["redis-1.example:7001".to_owned()],
         spares: vec![v4(3)],
         replace_after: ReplaceAfter::Ms(60_000),
+        shape: ClusterShape {
+            shards: Some(6),
+            replicas: Some(1),
+        },
         settings: vec![Setting::Mode(Mode::Observe)],
     }
 }
@@ -93,6 +98,52 @@ fn work() -> ClusterWork {
         }),
         retired: vec![(id("5"), v4(5))],
         freed: BTreeSet::from([v4(6)]),
+        slots: Some(slot_work()),
+        absent: BTreeMap::from([(id("2"), 1)]),
+        halted: Some(HaltedWork {
+            goal: SlotGoal::Close,
+            end: EarlyEnd::Cancelled,
+        }),
+    }
+}
+
+fn slot_work() -> SlotWork {
+    let route = SlotRoute { from: 1, to: id("4") };
+    let joining = JoiningNode {
+        id: id("6"),
+        address: v4(6),
+        copies: Some(id("4")),
+    };
+    let planned = SlotMove {
+        route: route.clone(),
+        slots: Slots::of([7, 8, 12]),
+        bytes: 900,
+    };
+    SlotWork {
+        goal: SlotGoal::Even(Measure::Load),
+        since: END,
+        rounds: 1,
+        plan: SlotPlan {
+            joining: vec![joining],
+            moves: vec![planned],
+            leaving: BTreeMap::from([(id("1"), Some(1)), (id("2"), None)]),
+        },
+        batch: Some(SlotBatch {
+            slots: Slots::of([7]),
+            route: Some(route),
+            is_atomic: true,
+            at: END,
+            tries: 2,
+            fault: "IOERR".to_owned(),
+            source: Some(run_id('b')),
+            keep: Some(v4(1)),
+            turns_back: true,
+            holds_writes: true,
+        }),
+        moved: Slots::of([6]),
+        moved_bytes: 300,
+        pinned: Some((Slots::of([9]), "a big key".to_owned())),
+        ends: Some(EarlyEnd::Failed("OOM".to_owned())),
     }
 }
 
@@ -109,11 +160,21 @@ pub(super) fn commands() -> Vec<Command> {
         name: name("carts"),
         change,
     });
-    let applied = |config, nodes| AppliedRedisCluster { on, config, nodes };
+    let applied = |config, nodes, goal: Option<SlotGoal>| AppliedRedisCluster {
+        on,
+        config,
+        nodes,
+        begins: goal.map(|goal| (goal, BTreeSet::from([v4(6)]))),
+    };
     let fleet = FleetChange {
         redis_clusters: BTreeMap::from([
-            (name("carts"), applied(Some(config()), Some(nodes()))),
-            (name("old"), applied(None, None)),
+            (
+                name("carts"),
+                applied(Some(config()), Some(nodes()), Some(SlotGoal::Found)),
+            ),
+            (name("more"), applied(Some(config()), None, Some(SlotGoal::Shape))),
+            (name("even"), applied(Some(config()), None, Some(SlotGoal::EvenShape))),
+            (name("old"), applied(None, None, None)),
         ]),
         ..FleetChange::default()
     };
@@ -127,7 +188,7 @@ pub(super) fn commands() -> Vec<Command> {
         .collect()
 }
 
-pub(super) fn requests() -> [(&'static str, PlannedRequest); 4] {
+pub(super) fn requests() -> [(&'static str, PlannedRequest); 6] {
     let request = |action| {
         PlannedRequest::RedisCluster(ClusterRequest {
             name: name("carts"),
@@ -148,6 +209,8 @@ pub(super) fn requests() -> [(&'static str, PlannedRequest); 4] {
             request(ClusterAction::Replace { old, by }),
         ),
         ("take a Redis Cluster over", request(ClusterAction::Takeover { at })),
+        ("close slots", request(ClusterAction::Close { keep: by })),
+        ("reshard", request(ClusterAction::Reshard(Measure::Memory))),
         ("missing primaries", PlannedRequest::Missing(report)),
     ]
 }

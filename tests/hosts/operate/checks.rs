@@ -9,7 +9,7 @@ use super::design::SPLIT_POOL;
 use super::fleet::{Fleet, Group};
 use super::losses::Losses;
 use super::run::{Excuses, REPLICATED_MS, Run};
-use super::shards;
+use super::shards::Shards;
 use crate::client::Value;
 use crate::moment::{last, ms, within};
 use crate::operate::clients::Glance;
@@ -54,7 +54,10 @@ impl Judge {
     /// Waits until all is well, and compares everything since the last call. Returns what was lost; other violations go to the run.
     pub(crate) fn judge(&mut self, run: &mut Run, kind: Kind) -> Vec<String> {
         if let Err(complaint) = settle(run) {
-            run.violate(format!("not all is well after {WELL:?}: {complaint}"));
+            let status = run.fleet.command(&["status", "--full"]).said();
+            run.violate(format!(
+                "not all is well after {WELL:?}: {complaint}; the status: {status}"
+            ));
         }
         if let Some(text) = self.dishonest(&run.fleet, &run.clients) {
             run.violate(text);
@@ -158,22 +161,24 @@ impl Judge {
                 violations.extend(complain(&door.name, &wrong));
             }
         }
-        violations.extend(self.lost_by_shards(fleet, clients, kind, from));
+        for (shards, book) in fleet.shards.iter().zip(&clients.shards) {
+            let writes = book.read().since(from).to_vec();
+            violations.extend(self.lost_by_shards(shards, &writes, kind));
+        }
         self.losses.remember(fleet);
         self.looked = until;
         violations
     }
 
     /// After an accident, the writes of earlier rounds must be in the Redis Cluster.
-    fn lost_by_shards(&mut self, fleet: &Fleet, clients: &Clients, kind: Kind, from: u64) -> Option<String> {
-        let writes = clients.shards.read().since(from).to_vec();
-        let Some(missing) = fleet.shards.missing(&writes) else {
-            return Some(format!("{} cannot be read", shards::NAME));
+    fn lost_by_shards(&mut self, shards: &Shards, writes: &[Write], kind: Kind) -> Option<String> {
+        let Some(missing) = shards.missing(writes) else {
+            return Some(format!("{} cannot be read", shards.name));
         };
-        let gone = self.gone.entry(shards::NAME.to_owned()).or_default();
+        let gone = self.gone.entry(shards.name.to_owned()).or_default();
         let new = missing.iter().filter(|write| gone.insert(write.number));
         let wrong = new.filter(|write| kind == Kind::Planned || write.at + REPLICATED_MS < self.looked);
-        complain(shards::NAME, &wrong.collect::<Vec<_>>())
+        complain(shards.name, &wrong.collect::<Vec<_>>())
     }
 
     /// Each key of a pool whose servers are split is on one of them. An accident may undo what was deleted last.
@@ -227,6 +232,10 @@ pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
     let well = within(WELL, || match complaint_of(fleet, clients, since) {
         Some(text) => {
             look_after(fleet, &text);
+            run.books
+                .forgiven
+                .keys()
+                .for_each(|group| take_only_keys(fleet, *group, &text));
             complaint = text;
             None
         }
@@ -239,12 +248,38 @@ pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
     well.ok_or(complaint)
 }
 
+/// A group has lost all its data, and clients have written to its former primary since: the status leaves that to a person.
+fn take_only_keys(fleet: &Fleet, group: usize, complaint: &str) {
+    let name = &fleet.groups[group].name;
+    let stray = complaint
+        .strip_prefix(&format!("{name}: "))
+        .and_then(|rest| rest.split_once(" is a master"));
+    if let Some((address, _)) = stray.filter(|_| fleet.command(&["status", "--json"]).output.contains("\"only-keys\""))
+    {
+        fleet.command(&["failover", name, "--allow-old-data", "--to", address]);
+    }
+}
+
 /// Does what a supervisor and an operator do meanwhile: starts instances that have ended by themselves, and upgrades those that only
 /// that cures, because a newer release leads by its data, or is to lead. The status names the ones that run. One that had begun to copy
 /// the newer release cannot load its snapshot, and does not start any more. Spreads the primaries if the status asks for it.
 pub(crate) fn look_after(fleet: &mut Fleet, complaint: &str) {
     if complaint.contains("cfgserver balance") {
         fleet.command(&["balance", "--yes"]);
+    }
+    for name in fleet
+        .shards
+        .iter()
+        .map(|shards| shards.name)
+        .filter(|name| complaint.contains(name) || complaint.contains("redis clusters"))
+    {
+        let status = fleet.command(&["status", name]).said();
+        if status.contains("redis-cluster close") {
+            fleet.command(&["redis-cluster", "close", name, "--yes"]);
+        }
+        if status.contains("To go on: cfgserver changes") {
+            fleet.command(&["changes", "resume", name]);
+        }
     }
     let complaint = &with_details(fleet, complaint);
     for group in &mut fleet.groups {

@@ -87,8 +87,8 @@ pub(crate) struct Clients {
     pub(crate) books: Vec<Option<Book>>,
     /// Pools as the clients of proxies see them, each with a writer.
     pub(crate) doors: Vec<(Door, Book)>,
-    /// The writer of the Redis Cluster.
-    pub(crate) shards: Book,
+    /// The writer of each Redis Cluster.
+    pub(crate) shards: Vec<Book>,
     glances: Arc<Mutex<Vec<Glance>>>,
     pub(crate) pulse: Pulse,
 }
@@ -100,7 +100,7 @@ impl Clients {
             nodes: fleet.nodes.iter().map(|node| node.address()).collect(),
             books: Vec::new(),
             doors: Vec::new(),
-            shards: Book::default(),
+            shards: Vec::new(),
             glances: Arc::default(),
             pulse: Pulse::default(),
         };
@@ -112,9 +112,12 @@ impl Clients {
             clients.doors.push((door.clone(), book.clone()));
             clients.crew.join(move || door.write(&book, &stop));
         }
-        let (book, stop) = (clients.shards.clone(), clients.crew.stop.clone());
-        let client = ShardClient::new(fleet.shards.addresses());
-        clients.crew.join(move || client.write(&book, &stop));
+        for shards in &fleet.shards {
+            let (book, stop) = (Book::default(), clients.crew.stop.clone());
+            let client = ShardClient::new(shards.addresses());
+            clients.shards.push(book.clone());
+            clients.crew.join(move || client.write(&book, &stop));
+        }
         let (nodes, glances, stop) = (
             clients.nodes.clone(),
             clients.glances.clone(),

@@ -37,20 +37,18 @@ pub(crate) fn complaint_of(fleet: &mut Fleet, clients: &Clients, since: u64) -> 
             return Some(format!("the client of {} cannot write: {}", door.name, pages.error()));
         }
     }
-    let pages = clients.shards.read();
-    if !pages.since(since).last().is_some_and(|write| write.outcome.is_done()) {
-        return Some(format!(
-            "the client of the Redis Cluster cannot write: {}",
-            pages.error()
-        ));
+    for (shards, book) in fleet.shards.iter().zip(&clients.shards) {
+        let pages = book.read();
+        if !pages.since(since).last().is_some_and(|write| write.outcome.is_done()) {
+            return Some(format!("the client of {} cannot write: {}", shards.name, pages.error()));
+        }
     }
-    drop(pages);
     for group in &fleet.groups {
         if let Some(text) = group_complaint(fleet, group) {
             return Some(format!("{}: {text}", group.name));
         }
     }
-    if let Some(text) = split_complaint(fleet).or_else(|| fleet.shards.complaint()) {
+    if let Some(text) = split_complaint(fleet).or_else(|| fleet.shards.iter().find_map(|shards| shards.complaint())) {
         return Some(text);
     }
     let of_status = fleet.nodes.iter().find_map(|node| {

@@ -58,7 +58,7 @@ pub(crate) struct Fleet {
     pub(crate) keepers: Vec<Keeper>,
     pub(crate) hosts: Vec<Host>,
     pub(crate) groups: Vec<Group>,
-    pub(crate) shards: Shards,
+    pub(crate) shards: Vec<Shards>,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) programs: Programs,
     pub(crate) file: FleetFile,
@@ -80,7 +80,7 @@ impl Fleet {
             keepers: Vec::new(),
             hosts: hosts(),
             groups: Vec::new(),
-            shards: Shards::default(),
+            shards: Vec::new(),
             proxies: Vec::new(),
             programs: Programs::given(),
             file: FleetFile::default(),
@@ -89,7 +89,7 @@ impl Fleet {
         };
         fleet.nodes.iter_mut().for_each(Node::start);
         fleet.start_groups();
-        fleet.shards = Shards::start(&fleet.hosts, &fleet.programs);
+        fleet.shards = Shards::start_all(&fleet.hosts, &fleet.programs);
         fleet.nodes.iter_mut().for_each(Node::wait_ready);
         let password = format!(">{PASSWORD}");
         let words = [
@@ -215,7 +215,22 @@ impl Fleet {
         for group in &self.groups {
             self.file.add(group);
         }
-        self.file.redis_cluster = self.shards.section();
+        self.write_shards();
+    }
+
+    pub(crate) fn write_shards(&mut self) {
+        self.file.redis_clusters = self.shards.iter().map(Shards::section).collect();
+    }
+
+    /// The servers of all Redis Clusters on a host.
+    pub(crate) fn shards_on(&mut self, host: Ipv4Addr) -> impl Iterator<Item = &mut Server> {
+        self.shards.iter_mut().flat_map(move |shards| shards.on_host(host))
+    }
+
+    pub(crate) fn launch_shards(&mut self, host: Ipv4Addr) {
+        self.shards
+            .iter_mut()
+            .for_each(|shards| shards.launch(host, &self.programs));
     }
 
     // ---- the operator
@@ -236,6 +251,7 @@ impl Fleet {
             ("--allow-revert", "--allow-revert"),
             ("-> cancelled", "--overwrite"),
             ("To begin it again", "--overwrite"),
+            ("left alone | redis cluster ", "--overwrite"),
         ];
         match insists.iter().find(|(text, _)| said.contains(text)) {
             Some((_, option)) => self.command(&[&words[..], &[option]].concat()),

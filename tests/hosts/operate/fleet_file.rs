@@ -41,7 +41,7 @@ pub(crate) struct FleetFile {
     pub(crate) pools: BTreeMap<String, PoolSection>,
     pub(crate) groups: BTreeMap<String, GroupSection>,
     /// Its section, which never changes.
-    pub(crate) redis_cluster: String,
+    pub(crate) redis_clusters: String,
 }
 
 impl FleetFile {
@@ -98,7 +98,7 @@ impl FleetFile {
             let first = format!("instances = [{}]\n", instances.join(", "));
             put_section(&mut text, &format!("groups.{name}"), &first, &group.section);
         }
-        text + "\n" + &self.redis_cluster
+        text + "\n" + &self.redis_clusters
     }
 }
 

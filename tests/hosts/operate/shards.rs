@@ -1,4 +1,4 @@
-//! A Redis Cluster on the hosts of the groups: its servers, its client, and what is not well with it.
+//! Two Redis Clusters on the hosts of the groups: their servers, their clients, and what is not well with them.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,10 +14,10 @@ use crate::moment::{last, wait_for};
 use crate::network::Host;
 use crate::writes::{Outcome, Write};
 
-pub(crate) const NAME: &str = "baskets";
+/// The name of each, its release, and the port at which each host has a server. Two more have the next port. The first one is there before
+/// cfgserver and moves slots key by key; the second one is made by the fleet file, and moves them atomically.
+const CLUSTERS: [(&str, Release, u16); 2] = [("baskets", Release::Redis7, 7_101), ("tickets", Release::Redis8, 7_201)];
 pub(crate) const TIMEOUT_MS: u64 = 3_000;
-/// Each host has a node at this port. Spares have the next one.
-const PORT: u16 = 7_101;
 /// The hosts of the first primary and of the replica of each shard, and its slots.
 const SHARDS: [([usize; 2], [&str; 2]); 3] = [
     ([0, 3], ["0", "5460"]),
@@ -31,35 +31,45 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const PACE_MS: u64 = 30;
 
 /// Nodes and spares: which is which changes.
-#[derive(Default)]
 pub(crate) struct Shards {
+    pub(crate) name: &'static str,
+    /// How many shards the fleet file asks for.
+    pub(crate) wanted: usize,
     pub(crate) servers: Vec<Server>,
 }
 
 impl Shards {
-    pub(crate) fn start(hosts: &[Host], programs: &Programs) -> Self {
+    pub(crate) fn start_all(hosts: &[Host], programs: &Programs) -> Vec<Self> {
+        let all = CLUSTERS.map(|cluster| Self::start(cluster, hosts, programs));
+        all[0].form();
+        all.into()
+    }
+
+    fn start((name, release, port): (&'static str, Release, u16), hosts: &[Host], programs: &Programs) -> Self {
         let options = format!(
             "cluster-enabled yes\ncluster-node-timeout {TIMEOUT_MS}\ncluster-allow-replica-migration no\nappendonly yes\n\
              repl-diskless-sync-delay 0\n"
         );
-        let places = SHARDS.iter().flat_map(|(hosts, _)| hosts.map(|host| (host, PORT)));
-        let places = places.chain(SPARE_HOSTS.map(|host| (host, PORT + 1)));
+        let places = SHARDS.iter().flat_map(|(hosts, _)| hosts.map(|host| (host, port)));
+        let places = places.chain(SPARE_HOSTS.map(|host| (host, port + 1)));
         let start = |(host, port): (usize, u16)| {
-            Server::new(
-                &hosts[host],
-                port,
-                Release::Redis7,
-                &Access::default(),
-                programs,
-                &options,
-            )
+            Server::new(&hosts[host], port, release, &Access::default(), programs, &options)
         };
-        let servers: Vec<Server> = places.map(start).collect();
-        let nodes = &servers[..2 * SHARDS.len()];
+        let (servers, wanted) = (places.map(start).collect(), SHARDS.len());
+        Self { name, wanted, servers }
+    }
+
+    fn form(&self) {
+        let nodes = &self.servers[..2 * SHARDS.len()];
         for (number, server) in nodes.iter().enumerate() {
             server.call(&["CLUSTER", "SET-CONFIG-EPOCH", &(number + 1).to_string()]);
             for other in &nodes[..number] {
-                server.call(&["CLUSTER", "MEET", &other.ip().to_string(), &PORT.to_string()]);
+                server.call(&[
+                    "CLUSTER",
+                    "MEET",
+                    &other.ip().to_string(),
+                    &other.address.port().to_string(),
+                ]);
             }
         }
         for (pair, (_, [first, last])) in nodes.chunks(2).zip(SHARDS) {
@@ -69,14 +79,16 @@ impl Shards {
                 pair[1].call(&["CLUSTER", "REPLICATE", id.text()]).filter(Value::is_ok)
             });
         }
-        Self { servers }
     }
 
     /// Its section of the fleet file. Every server that is not needed is a spare, also after a restore.
     pub(crate) fn section(&self) -> String {
         let [seeds, spares] = [&self.servers[..2], &self.servers]
             .map(|some| quoted(some.iter().map(|server| server.address.to_string())));
-        format!("[redis-clusters.{NAME}]\nseeds = {seeds}\nspares = {spares}\nreplace-after = \"15s\"\n")
+        let Self { name, wanted, .. } = self;
+        format!(
+            "[redis-clusters.{name}]\nseeds = {seeds}\nspares = {spares}\nreplace-after = \"15s\"\nshards = {wanted}\nreplicas = 1\n"
+        )
     }
 
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
@@ -114,7 +126,7 @@ impl Shards {
     /// What is not well, by the servers themselves.
     pub(crate) fn complaint(&self) -> Option<String> {
         let primaries = self.primaries().len();
-        (primaries != SHARDS.len()).then(|| format!("{NAME}: {primaries} shards have a replica in sync"))
+        (primaries != self.wanted).then(|| format!("{}: {primaries} shards have a replica in sync", self.name))
     }
 
     /// The acknowledged writes that it lacks; `None` if it cannot be read.
@@ -135,7 +147,7 @@ impl Shards {
     }
 }
 
-/// Follows `MOVED`, and asks the next server after a failure.
+/// Follows `MOVED` and `ASK`, and asks the next server after a failure.
 pub(crate) struct ShardClient {
     addresses: Vec<SocketAddr>,
 }
@@ -150,14 +162,18 @@ impl ShardClient {
         let mut error = String::new();
         for _ in 0..=self.addresses.len() {
             let address = self.addresses[0];
-            error = match Client::reach(address, PATIENCE).and_then(|mut client| client.try_call(words)) {
+            let call = |mut client: Client| {
+                if error.starts_with("ASK ") {
+                    client.try_call(&["ASKING"])?;
+                }
+                client.try_call(words)
+            };
+            error = match Client::reach(address, PATIENCE).and_then(call) {
                 Ok(Value::Error(error)) => error,
                 Ok(reply) => return Ok((address, reply)),
                 Err(error) => error.to_string(),
             };
-            let moved = error
-                .strip_prefix("MOVED ")
-                .and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
+            let moved = error.split(' ').nth(2).and_then(|address| address.parse().ok());
             let next = self.addresses.iter().position(|address| Some(*address) == moved);
             self.addresses.rotate_left(next.unwrap_or(1));
         }

@@ -4,8 +4,9 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
-use crate::world::{Client, FAILOVER, Lab, Process, SOON, Value, wait_until};
+use crate::world::{Client, FAILOVER, Lab, Process, SOON, Value, now, wait_until};
 
 /// `cluster-node-timeout`, unless a test sets another.
 pub(super) const TIMEOUT_MS: u64 = 1_000;
@@ -131,6 +132,35 @@ impl Server {
         self.call(&["CLUSTER", "MEET", &ip, &port, &other.bus_port.to_string()]);
     }
 
+    pub(super) fn number(&self, words: &[&str]) -> usize {
+        match self.call(words) {
+            Value::Integer(number) => usize::try_from(number).unwrap(),
+            other => panic!("{words:?}: {other}"),
+        }
+    }
+
+    pub(super) fn slot_of(&self, key: &str) -> usize {
+        self.number(&["CLUSTER", "KEYSLOT", key])
+    }
+
+    /// Writes those of the keys `PREFIX1` to `PREFIXnumber` that are its own.
+    pub(super) fn fill(&self, prefix: &str, number: usize, bytes: usize) {
+        let script = "local value = string.rep('v', ARGV[4]) \
+                      for n = ARGV[2], ARGV[3] do redis.pcall('SET', ARGV[1] .. n, value) end return 1";
+        // In parts: its neighbours take a node for dead that runs a long script.
+        for first in (1..=number).step_by(2_000) {
+            let [first, last, bytes] = [first, number.min(first + 1_999), bytes].map(|number| number.to_string());
+            self.call(&["EVAL", script, "0", prefix, &first, &last, &bytes]);
+        }
+    }
+
+    /// Its own line of `CLUSTER NODES`, from the slots on.
+    pub(super) fn own_slots(&self) -> String {
+        let nodes = self.try_call(&["CLUSTER", "NODES"]);
+        let own = nodes.text().lines().find(|line| line.contains("myself"));
+        Vec::from_iter(own.unwrap_or_default().split(' ').skip(8)).join(" ")
+    }
+
     /// How often it was told `CLUSTER` with this word.
     pub(super) fn times_told(&self, word: &str) -> u64 {
         let (stats, prefix) = (
@@ -201,6 +231,42 @@ impl Shards {
     pub(super) fn primaries_on(&self, number: u8) -> usize {
         let there = self.servers.iter().filter(|server| server.address.ip() == host(number));
         there.filter(|server| server.is_primary()).count()
+    }
+
+    /// The servers that have slots.
+    pub(super) fn owners(&self) -> impl Iterator<Item = &Server> {
+        self.running()
+            .filter(|server| server.is_primary() && !server.own_slots().is_empty())
+    }
+
+    pub(super) fn fill(&self, prefix: &str, number: usize, bytes: usize) {
+        self.owners().for_each(|server| server.fill(prefix, number, bytes));
+    }
+
+    /// The number of keys that each owner has.
+    pub(super) fn keys(&self) -> Vec<usize> {
+        self.owners().map(|server| server.number(&["DBSIZE"])).collect()
+    }
+
+    /// Waits until every slot has one owner and is closed, and the owners have so many keys together.
+    #[track_caller]
+    pub(super) fn wait_closed(&self, keys: usize) {
+        let found = || {
+            let slots = Vec::from_iter(self.owners().map(Server::own_slots)).join(" ");
+            let size = |range: &str| {
+                let (first, last) = range.split_once('-').unwrap_or((range, range));
+                Some(last.parse::<usize>().ok()? + 1 - first.parse::<usize>().ok()?)
+            };
+            (
+                slots.split(' ').map(size).sum::<Option<usize>>(),
+                self.keys().iter().sum::<usize>(),
+            )
+        };
+        let deadline = now() + SOON;
+        while found() != (Some(SLOTS), keys) && now() < deadline {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        assert_eq!(found(), (Some(SLOTS), keys), "slots that are closed, and keys");
     }
 
     pub(super) fn running(&self) -> impl Iterator<Item = &Server> {

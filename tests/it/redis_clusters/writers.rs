@@ -1,6 +1,7 @@
-//! One client for each shard that writes all the time, follows `MOVED`, and remembers what was acknowledged.
+//! Clients that write all the time, follow `MOVED` and `ASK`, and remember what was acknowledged.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,6 +12,7 @@ use super::Shards;
 use crate::world::{Client, FAILOVER, SOON, Value, now, wait_for};
 
 const PAUSE: Duration = Duration::from_millis(2);
+const REDIRECTIONS_MAX: usize = 6;
 
 pub(super) struct Writers {
     shared: Arc<Shared>,
@@ -22,28 +24,48 @@ pub(super) struct Writers {
 struct Shared {
     ends: AtomicBool,
     longest_us: AtomicU64,
+    /// Replies that a cluster client would show its application.
+    errors: AtomicU64,
 }
 
 impl Writers {
+    /// One client for each shard, with one key.
     pub(super) fn start(shards: &Shards) -> Self {
-        let (shared, any) = (Arc::<Shared>::default(), &shards.servers[0]);
-        let threads = shards.slots.iter().map(|(first, last)| {
-            let is_its = |key: &String| {
-                let slots = i64::try_from(*first).unwrap()..=i64::try_from(*last).unwrap();
-                matches!(any.call(&["CLUSTER", "KEYSLOT", key]), Value::Integer(slot) if slots.contains(&slot))
-            };
+        let keys = shards.slots.iter().map(|(first, last)| {
+            let mut keys = (0..10_000).map(|number| format!("list:{number}"));
+            vec![
+                keys.find(|key| (*first..=*last).contains(&shards.servers[0].slot_of(key)))
+                    .unwrap(),
+            ]
+        });
+        Self::of(shards, keys.collect())
+    }
+
+    /// Two clients that write to keys all over the slots, one after the other.
+    pub(super) fn everywhere(shards: &Shards) -> Self {
+        let keys = |client| Vec::from_iter((0..300).map(|number| format!("list:{client}:{number}")));
+        Self::of(shards, vec![keys(1), keys(2)])
+    }
+
+    /// One client for each list of keys.
+    pub(super) fn of(shards: &Shards, keys: Vec<Vec<String>>) -> Self {
+        let shared = Arc::<Shared>::default();
+        let threads = keys.into_iter().map(|keys| {
             let mut writer = Writer {
-                key: (0..10_000).map(|number| format!("list:{number}")).find(is_its).unwrap(),
                 addresses: shards.servers.iter().map(|server| server.address).collect(),
-                password: any.password.clone(),
-                client: None,
+                password: shards.servers[0].password.clone(),
+                clients: BTreeMap::new(),
+                shared: shared.clone(),
             };
-            writer.call(&["RPUSH", "0"]);
-            let shared = shared.clone();
-            std::thread::spawn(move || writer.run(&shared))
+            keys.iter().for_each(|key| _ = writer.call(&["RPUSH", key, "0"]));
+            std::thread::spawn(move || writer.run(&keys))
         });
         let threads = threads.collect();
         Self { shared, threads }
+    }
+
+    pub(super) fn errors(&self) -> u64 {
+        self.shared.errors.load(Ordering::Relaxed)
     }
 
     /// The longest write since the last call, with its redirections and retries.
@@ -65,62 +87,79 @@ impl Drop for Writers {
 }
 
 struct Writer {
-    key: String,
     /// The first one is asked.
     addresses: Vec<SocketAddr>,
     password: String,
-    client: Option<Client>,
+    clients: BTreeMap<SocketAddr, Client>,
+    shared: Arc<Shared>,
 }
 
 impl Writer {
-    fn run(&mut self, shared: &Shared) -> usize {
-        let mut written = 0_u64;
-        while !shared.ends.load(Ordering::Relaxed) {
+    fn run(&mut self, keys: &[String]) -> usize {
+        let mut written = 0;
+        while !self.shared.ends.load(Ordering::Relaxed) {
             let began = now();
             written += 1;
-            self.call(&["RPUSH", &written.to_string()]);
+            self.call(&["RPUSH", &keys[written % keys.len()], &written.to_string()]);
             let took_us = u64::try_from((now() - began).as_micros()).unwrap();
-            shared.longest_us.fetch_max(took_us, Ordering::Relaxed);
+            self.shared.longest_us.fetch_max(took_us, Ordering::Relaxed);
             std::thread::sleep(PAUSE);
         }
-        let list = self.call(&["LRANGE", "0", "-1"]);
-        let found: BTreeSet<u64> = list.items().iter().map(|item| item.text().parse().unwrap()).collect();
-        (0..=written).filter(|number| !found.contains(number)).count()
+        let lost = keys.iter().enumerate().map(|(place, key)| {
+            let list = self.call(&["LRANGE", key, "0", "-1"]);
+            let found: BTreeSet<usize> = list.items().iter().map(|item| item.text().parse().unwrap()).collect();
+            let wanted = (0..=written).filter(|number| *number == 0 || number % keys.len() == place);
+            wanted.filter(|number| !found.contains(number)).count()
+        });
+        lost.sum()
     }
 
-    /// Repeats a command on the key until it is acknowledged.
+    /// Repeats a command until it is acknowledged.
     fn call(&mut self, words: &[&str]) -> Value {
-        let key = self.key.clone();
-        let words = [&[words[0], &key], &words[1..]].concat();
         wait_for("a shard answers", FAILOVER, || {
-            let reply = self.try_call(&words).unwrap_or(Value::Error(String::new()));
-            let Value::Error(error) = &reply else {
-                return Some(reply);
-            };
-            let moved = error.strip_prefix("MOVED ").and_then(|rest| rest.split(' ').nth(1));
-            match moved.map(|address| address.parse().unwrap()) {
-                Some(address) => {
-                    self.addresses.retain(|other| *other != address);
-                    self.addresses.insert(0, address);
-                }
-                None => self.addresses.rotate_left(1),
+            let reply = self.follow(words);
+            if reply.is_none() {
+                self.shared.errors.fetch_add(1, Ordering::Relaxed);
+                self.clients.remove(&self.addresses[0]);
+                self.addresses.rotate_left(1);
             }
-            self.client = None;
-            None
+            reply
         })
     }
 
-    fn try_call(&mut self, words: &[&str]) -> std::io::Result<Value> {
-        let client = match &mut self.client {
-            Some(client) => client,
-            none => {
-                let client = none.insert(Client::reach(self.addresses[0], SOON)?);
+    /// The reply after as many redirections as cluster clients follow; `None` for an error.
+    fn follow(&mut self, words: &[&str]) -> Option<Value> {
+        let mut asks = false;
+        for _ in 0..REDIRECTIONS_MAX {
+            let error = match self.try_call(words, asks).ok()? {
+                Value::Error(error) => error,
+                reply => return Some(reply),
+            };
+            let [code @ ("MOVED" | "ASK"), _, address] = Vec::from_iter(error.split(' '))[..] else {
+                return None;
+            };
+            let address = address.parse().unwrap();
+            self.addresses.retain(|other| *other != address);
+            self.addresses.insert(0, address);
+            asks = code == "ASK";
+        }
+        None
+    }
+
+    fn try_call(&mut self, words: &[&str], asks: bool) -> std::io::Result<Value> {
+        let client = match self.clients.entry(self.addresses[0]) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let client = place.insert(Client::reach(self.addresses[0], SOON)?);
                 if !self.password.is_empty() {
                     client.try_call(&["AUTH", &self.password])?;
                 }
                 client
             }
         };
+        if asks {
+            client.try_call(&["ASKING"])?;
+        }
         client.try_call(words)
     }
 }

@@ -104,6 +104,7 @@ fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2)]);
     fleet.in_regions();
     let carts = AppliedRedisCluster {
+        begins: None,
         on: 0,
         config: Some(RedisClusterConfig::default()),
         nodes: Some(BTreeMap::new()),

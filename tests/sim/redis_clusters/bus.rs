@@ -42,6 +42,8 @@ pub(super) struct Header {
     /// The epoch and the slots of its shard's primary.
     pub(super) epoch: u64,
     pub(super) shard: Option<usize>,
+    /// Those of the slots that move which a primary claims.
+    pub(super) slots: Vec<u16>,
     /// The nodes that it knows, and whether it takes them for failing.
     gossip: Vec<(Id, Address, bool)>,
 }
@@ -69,6 +71,13 @@ impl World {
             current_epoch: server.current_epoch,
             epoch: server.shard_epoch(),
             shard: server.shard_of(server.primary.unwrap_or(server.id)),
+            slots: server
+                .slots
+                .shard_of
+                .keys()
+                .copied()
+                .filter(|slot| server.claims_slot(*slot))
+                .collect(),
             gossip: gossip.collect(),
         })
     }
@@ -198,6 +207,7 @@ impl World {
         if let Some(shard) = from.shard {
             if from.primary.is_none() {
                 self.take_claim(at, from.id, shard);
+                self.take_slot_claims(at, from, shard);
             }
             let server = &self.servers[at];
             let owner = server.owners[shard].map(|owner| (owner, server.epoch_of(owner)));

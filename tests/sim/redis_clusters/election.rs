@@ -185,6 +185,9 @@ impl World {
 
     /// `kind` is `None` after an election that Redis began.
     fn promote(&mut self, at: Index, kind: Option<PromotionKind>) {
+        if let Some(former) = self.servers[at].primary {
+            self.note_successor(at, former);
+        }
         let (replid, server) = (self.serial(), &mut self.servers[at]);
         let Some(shard) = server.primary.take().and_then(|former| server.shard_of(former)) else {
             return self.fail("a promotion without slots", at);

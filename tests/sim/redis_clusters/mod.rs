@@ -5,10 +5,11 @@
 //! node       the tasks of cfgserver, and leaders that fall    tasks   futures by a virtual clock
 //! links      connections, whose requests get replies          world   time, events, the log
 //! server     a node of the Redis Cluster; bus has its gossip, election its votes
+//! slots      keys, marks and migrations; slot_work has their episodes
 //! invariants judge each order and promotion, and the end
 //! ```
 //!
-//! Not modelled: slots that migrate, logins, and cuts between the nodes of the Redis Cluster.
+//! Not modelled: shards that come and go, logins, and cuts between the nodes of the Redis Cluster.
 
 mod bus;
 mod election;
@@ -18,6 +19,8 @@ mod node;
 mod operator;
 mod replies;
 mod server;
+mod slot_work;
+mod slots;
 mod tasks;
 mod world;
 

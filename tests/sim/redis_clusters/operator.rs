@@ -29,8 +29,8 @@ enum Wanted {
     Work(Box<PlannedRequest>),
 }
 
-struct Operator {
-    sim: Sim,
+pub(super) struct Operator {
+    pub(super) sim: Sim,
     /// The section of the fleet file.
     config: RedisClusterConfig,
 }
@@ -44,7 +44,7 @@ pub(super) fn begin(sim: &Sim) {
             seeds: vec![world.servers[0].address.to_string()],
             spares: spares.map(|server| server.address).collect(),
             replace_after: ReplaceAfter::Ms(world.setup.replace_after_ms),
-            settings: Vec::new(),
+            ..RedisClusterConfig::default()
         }
     });
     let operator = Arc::new(Operator {
@@ -64,19 +64,19 @@ pub(super) fn begin(sim: &Sim) {
 }
 
 impl World {
-    fn pick_server(&mut self, is_meant: impl Fn(&Self, &Server) -> bool) -> Option<Index> {
+    pub(super) fn pick_server(&mut self, is_meant: impl Fn(&Self, &Server) -> bool) -> Option<Index> {
         let among = self.servers_where(|server| is_meant(self, server));
         (!among.is_empty()).then(|| *self.chance.pick(&among))
     }
 
     /// A node dies without a plan.
-    fn kill(&mut self, at: Index) {
+    pub(super) fn kill(&mut self, at: Index) {
         let power = *self.chance.pick(&[Power::Killed, Power::Killed, Power::Off]);
         self.stop(at, power);
         self.ledger.fault_at = self.now;
     }
 
-    fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         !self.record().work.is_open() && self.record().work.moving.is_none()
     }
 
@@ -144,11 +144,13 @@ impl Operator {
         self.ask(what, Wanted::Work(Box::new(request))).await
     }
 
-    async fn request(&self, action: ClusterAction) -> bool {
+    pub(super) async fn request(&self, action: ClusterAction) -> bool {
         let what = match action {
             ClusterAction::Promote(_) => "accepted: promote",
             ClusterAction::Replace { .. } => "accepted: replace",
             ClusterAction::Takeover { .. } => "accepted: takeover",
+            ClusterAction::Close { .. } => "accepted: close",
+            ClusterAction::Reshard(_) => "accepted: reshard",
         };
         let request = ClusterRequest {
             name: name(),
@@ -174,7 +176,7 @@ impl Operator {
     }
 
     /// Waits for the end of some work, which must come unless nodes die meanwhile.
-    async fn expect(&self, what: &str, holds: impl Fn(&World) -> bool) -> bool {
+    pub(super) async fn expect(&self, what: &str, holds: impl Fn(&World) -> bool) -> bool {
         let is_stormy = self.sim.with(|world| world.setup.is_stormy);
         let limit_ms = if is_stormy { STORMY_WORK_MS } else { WORK_MS };
         let is_done = self.sim.until(limit_ms, holds).await;
@@ -195,7 +197,10 @@ impl Operator {
     async fn episodes(&self) {
         for _ in 0..self.sim.within(2, 4) {
             self.sim.linger(0, 3_000).await;
-            match self.sim.within(0, 11) {
+            let moves_slots = self.sim.with(|world| world.setup.moves_slots);
+            match self.sim.within(0, if moves_slots { 27 } else { 11 }) {
+                12..=23 => self.reshard().await,
+                24.. => self.leave_open().await,
                 0 => self.promotions().await,
                 1 => self.two_shards().await,
                 2 => self.back_by_hand().await,
@@ -337,7 +342,7 @@ impl Operator {
         self.settle().await;
     }
 
-    async fn settle(&self) {
+    pub(super) async fn settle(&self) {
         self.expect("outage", |world| world.unfinished().is_none()).await;
     }
 
@@ -391,7 +396,7 @@ impl Operator {
             let (revision, entries) = (sim.with(|world| world.state.revision()), sim.within(2, 40));
             sim.sleep_unless(60_000, |world| world.state.revision() >= revision + entries)
                 .await;
-            if sim.with(|world| world.is_quiet) {
+            if sim.with(|world| world.is_quiet || world.setup.is_gentle) {
                 return;
             }
             if sim.permille(600) {
@@ -473,7 +478,13 @@ impl Operator {
 
     async fn end(&self) {
         self.calm_down().await;
+        self.close_all().await;
         self.sim.with(|world| {
+            if let Some(slot) = world.unsettled_slot() {
+                world
+                    .end
+                    .get_or_insert(Err(format!("slot {slot} is not closed with its keys")));
+            }
             for shard in 0..world.setup.shards {
                 if let Some(owner) = world.owner(shard) {
                     world.judge_data(owner, shard);

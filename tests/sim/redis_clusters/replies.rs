@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use cfgserver::core::conversations::Request;
-use cfgserver::core::model::{Address, ClusterNodeId, PromotionKind, Slots};
+use cfgserver::core::model::{Address, ClusterNodeId, PromotionKind};
 use cfgserver::core::resp::Reply;
 
 use super::bus::Kind;
@@ -15,7 +15,7 @@ const BAN_MS: u64 = 60_000;
 const WRITE_BYTES: usize = 100;
 
 /// Forty hexadecimal digits.
-fn long(id: u64) -> String {
+pub(super) fn long(id: u64) -> String {
     format!("{id:040x}")
 }
 
@@ -26,12 +26,14 @@ pub(super) fn node_id(id: Id) -> ClusterNodeId {
 impl World {
     pub(super) fn reply(&mut self, at: Index, request: &Request) -> Reply {
         let words: Vec<&str> = request.iter().map(|word| str::from_utf8(word).unwrap()).collect();
+        if let Some(reply) = self.slot_reply(at, &words) {
+            return reply;
+        }
         match words.as_slice() {
             ["PING"] => Reply::Simple("PONG".into()),
             ["INFO", ..] => Reply::bulk(self.info(at)),
             ["CLUSTER", "INFO"] => Reply::bulk(self.cluster_info(at)),
             ["CLUSTER", "NODES"] => Reply::bulk(self.cluster_nodes(at)),
-            ["CLUSTER", "GETSLOTMIGRATIONS"] => Reply::Array(Vec::new()),
             ["CLIENT", "LIST", ..] => Reply::bulk(self.replica_connections(at)),
             ["ACL", "LIST"] => Reply::Array(Reply::bulks(["user default on nopass ~* &* +@all"])),
             ["CONFIG", "GET", name] => self.setting(name),
@@ -132,6 +134,7 @@ impl World {
         let (keys, offset) = (server.data.len(), server.data.len() * WRITE_BYTES);
         let release = match self.setup.is_valkey {
             true => "valkey_version:9.1.0",
+            false if self.setup.is_redis_8 => "redis_version:8.8.0",
             false => "redis_version:7.0.15",
         };
         let mut text = format!(
@@ -182,11 +185,7 @@ impl World {
             let role = primary.map_or("master -".to_owned(), |id| format!("slave {}", long(id)));
             let epoch = server.epoch_of(primary.unwrap_or(id));
             _ = write!(text, "{} {place} {flags}{role} 0 0 {epoch} connected", long(id));
-            if let Some(shard) = server.shard_of(id) {
-                let first = |shard: usize| shard * usize::from(Slots::COUNT) / self.setup.shards;
-                _ = write!(text, " {}-{}", first(shard), first(shard + 1) - 1);
-            }
-            text.push('\n');
+            _ = writeln!(text, "{}", server.slot_words(id));
         };
         line(server.id, Some(server.address), "myself,", server.primary);
         for (id, peer) in &server.peers {

@@ -1,6 +1,6 @@
 //! One node of the Redis Cluster: what it believes, its data, and its link to its primary.
 //!
-//! The slots of a shard move together, so a shard's index stands for them.
+//! A shard's index stands for its slots, apart from the few in `slots`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use cfgserver::core::model::Address;
 
 use super::election::Election;
+use super::slots::SlotState;
 use super::world::World;
 
 /// The id of a node, which `CLUSTER RESET HARD` changes.
@@ -99,6 +100,7 @@ pub(super) struct Server {
     pub(super) handshake_until: u64,
     pub(super) ping_at: u64,
     pub(super) election: Election,
+    pub(super) slots: SlotState,
 
     pub(super) data: Vec<Write>,
     pub(super) replid: u64,
@@ -131,6 +133,7 @@ impl Server {
             handshake_until: 0,
             ping_at: 0,
             election: Election::default(),
+            slots: SlotState::default(),
             data: Vec::new(),
             replid: id,
             replid2: 0,
@@ -183,6 +186,7 @@ impl Server {
 
     pub(super) fn follow(&mut self, primary: Id) {
         self.primary = Some(primary);
+        self.slots.marks.clear();
         (self.source, self.link) = (self.peers.get(&primary).and_then(|peer| peer.address), None);
     }
 
@@ -235,6 +239,7 @@ impl World {
         (server.power, server.run_id, server.started_at) = (Power::On, serial, now);
         (server.replid, server.replid2, server.fed_at) = (serial, 0, None);
         server.banned.clear();
+        server.slots.held_until = 0;
         for peer in server.peers.values_mut() {
             (peer.heard_at, peer.voted_at) = (now, 0);
             peer.reports.clear();
@@ -284,7 +289,9 @@ impl World {
         let arrived = arrived.take_while(|write| write.at + self.setup.lag_ms <= now);
         let arrived: Vec<Write> = arrived.copied().collect();
         let (replid, replid2, shard) = (source.replid, source.replid2, source.copy_of);
+        let keys = source.slots.keys.clone();
         let server = &mut self.servers[at];
+        server.slots.keys = keys;
         server.data.truncate(has);
         server.data.extend(arrived);
         (server.replid, server.replid2, server.copy_of) = (replid, replid2, shard);

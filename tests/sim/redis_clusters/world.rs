@@ -13,6 +13,7 @@ use super::bus::Message;
 use super::invariants::Ledger;
 use super::node::{Context, NODES};
 use super::server::{Index, Peer, Server, Write};
+use super::slots::SlotLedger;
 use super::tasks::Task;
 use crate::chance::Chance;
 use crate::record::{Coverage, Story};
@@ -32,6 +33,11 @@ pub(super) struct Setup {
     pub(super) replicas: usize,
     pub(super) hosts: usize,
     pub(super) is_valkey: bool,
+    pub(super) is_redis_8: bool,
+    /// Half of the episodes move slots, and a client writes to their keys.
+    pub(super) moves_slots: bool,
+    /// The leader is always there to step in: none falls, and planned work is never paused.
+    pub(super) is_gentle: bool,
     pub(super) node_timeout_ms: u64,
     pub(super) replace_after_ms: u64,
     /// How long a write takes to a replica, and how long a full copy takes.
@@ -48,7 +54,12 @@ pub(super) struct Setup {
 impl Setup {
     fn draw(chance: &mut Chance) -> Self {
         let (shards, replicas) = *chance.pick(&[(3, 1), (3, 1), (3, 2), (3, 2), (4, 1), (5, 1)]);
+        let moves_slots = chance.permille(400);
+        let is_gentle = moves_slots && chance.permille(400);
         Self {
+            moves_slots,
+            is_gentle,
+            is_redis_8: chance.permille(250),
             shards,
             replicas,
             hosts: chance.within(3, 4) as usize,
@@ -58,8 +69,8 @@ impl Setup {
             lag_ms: *chance.pick(&[0, 60, 300]),
             copy_ms: *chance.pick(&[100, 1_500, 4_000]),
             late_permille: *chance.pick(&[0, 30, 200]),
-            fall_permille: *chance.pick(&[0, 40, 150]),
-            is_stormy: chance.permille(500),
+            fall_permille: *chance.pick(&[0, 40, 150]) * u64::from(!is_gentle),
+            is_stormy: chance.permille(500) && !is_gentle,
         }
     }
 }
@@ -95,6 +106,7 @@ pub(super) struct World {
     pub(super) watchers: Vec<Waker>,
 
     pub(super) ledger: Ledger,
+    pub(super) slots: SlotLedger,
     /// The faults are over.
     pub(super) is_quiet: bool,
     /// How the run has ended.
@@ -124,6 +136,7 @@ impl World {
             spawned: Vec::new(),
             watchers: Vec::new(),
             ledger: Ledger::new(setup.shards),
+            slots: SlotLedger::default(),
             is_quiet: false,
             end: None,
             coverage: Coverage::default(),
@@ -131,6 +144,7 @@ impl World {
         };
         world.tell("world", || format!("{setup:?}"));
         world.add_servers();
+        world.add_keys();
         world.found_cluster();
         world
     }
@@ -213,6 +227,10 @@ impl World {
                     self.replicate(at);
                     self.gossip(at);
                     self.stand(at);
+                }
+                if self.setup.moves_slots {
+                    self.end_migrations();
+                    self.count_in_keys();
                 }
                 self.push(at + TICK_MS, Event::Tick);
             }

@@ -274,8 +274,8 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|redis-cluster",
         arity: -4,
-        usage: "PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...] [REASON <text>] [CHECK]",
-        summary: "Moves a primary of a Redis Cluster, replaces a node by a spare, or brings a lost majority back.",
+        usage: "PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|RESHARD <name> [BY MEMORY|LOAD] [REASON <text>] [CHECK]",
+        summary: "Moves a primary of a Redis Cluster, replaces a node by a spare, brings a lost majority back, or moves slots.",
         since: "0.4.0",
         changes: cluster,
         run: Plain(redis_cluster::redis_cluster),

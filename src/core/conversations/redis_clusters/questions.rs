@@ -7,10 +7,11 @@ use std::time::Duration;
 use crate::core::conversations::visits::read_info;
 use crate::core::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, access, all};
 use crate::core::detection::{
-    connection_ages, explained, has_open_migration, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+    connection_ages, explained, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings, parse_migrations,
 };
 use crate::core::model::{
-    Address, Age, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers, RedisCluster,
+    Address, Age, AtomicWay, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers,
+    RedisCluster,
 };
 use crate::core::planned_work::Joined;
 use crate::core::redis_clusters::{ClusterSightings, NoAnswer, draw};
@@ -163,8 +164,12 @@ impl Questions {
                 self.connections.remove(address),
             );
             let last = self.sightings.answers_at(*address);
-            let lists_migrations = last.is_some_and(|last| last.facts.release.lists_migrations());
-            ask_node(context, login, connection, lists_migrations)
+            ask_node(
+                context,
+                login,
+                connection,
+                last.and_then(|last| last.facts.release.atomic_way()),
+            )
         });
         let asked: Vec<Asked<_>> = all(asked).await;
         for (address, connection, answers) in asked {
@@ -179,19 +184,23 @@ async fn ask_node(
     context: &dyn LeaderContext,
     login: InstanceLogin,
     kept: Option<Box<dyn QuestionConnection>>,
-    lists_migrations: bool,
+    mut way: Option<AtomicWay>,
 ) -> Asked<Result<NodeAnswers, NoAnswer>> {
-    let mut requests: Vec<Request> = vec![
+    let usual: Vec<Request> = vec![
         request(["INFO"]),
         request(["CLUSTER", "INFO"]),
         request(["CLUSTER", "NODES"]),
         request(["CONFIG", "GET", "cluster-*"]),
         request(["CLIENT", "LIST", "TYPE", "slave"]),
     ];
-    requests.extend(lists_migrations.then(|| request(["CLUSTER", "GETSLOTMIGRATIONS"])));
     let (address, mut kept) = (login.address, kept);
     loop {
         let was_kept = kept.is_some();
+        let migrations = way.map(|way| match way {
+            AtomicWay::Redis => request(["CLUSTER", "MIGRATION", "STATUS", "ALL"]),
+            AtomicWay::Valkey => request(["CLUSTER", "GETSLOTMIGRATIONS"]),
+        });
+        let requests = Vec::from_iter(usual.iter().cloned().chain(migrations));
         let asked = async {
             let mut connection = match kept.take() {
                 Some(connection) => connection,
@@ -203,6 +212,15 @@ async fn ask_node(
         match asked.await {
             Ok((connection, replies)) => {
                 let answers = read(&replies, context.now());
+                // The first answers show which release it runs.
+                let found = answers
+                    .as_ref()
+                    .ok()
+                    .and_then(|answers| answers.facts.release.atomic_way());
+                if way.is_none() && found.is_some() {
+                    (way, kept) = (found, Some(connection));
+                    continue;
+                }
                 // A login that was refused is tried again on the next connection.
                 return (address, answers.is_ok().then_some(connection), answers);
             }
@@ -248,13 +266,15 @@ fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
     let info = parse_cluster_info(text(1, "CLUSTER INFO", "+cluster")?);
     let info = info.ok_or_else(|| unreadable("its reply to CLUSTER INFO cannot be read".to_owned()))?;
     let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
+    let migrations = replies.get(5).map(parse_migrations).unwrap_or_default();
     Ok(NodeAnswers {
         at,
         facts: Arc::new(facts),
         view: view.map_err(|error| unreadable(error.to_string()))?,
         settings: replies.get(3).map(parse_cluster_settings).unwrap_or_default(),
         replica_ages: replies.get(4).and_then(connection_ages),
-        migrates: info.migrations > 0 || replies.get(5).is_some_and(has_open_migration),
+        migrates: info.migrations > 0 || migrations.iter().any(|one| one.is_running),
+        migrations,
         info,
     })
 }

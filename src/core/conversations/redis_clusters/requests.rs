@@ -1,22 +1,21 @@
 //! What operators ask of the leader about Redis Clusters. Each request asks the nodes anew: the last picture may be seconds old.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tracing::info;
 
-use super::questions::{Questions, resolve_seeds};
+use super::calls::{Calls, KeptLinks};
+use super::questions::Questions;
+use super::sizes::measure;
+use super::slot_views::describe_open;
 use super::watch::scene;
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::{LeaderContext, all, visits, within};
-use crate::core::fleet::{FleetRequest, SeenSeeds, seeds_to_ask};
-use crate::core::model::{
-    Address, By, ClusterPicture, ClusterWork, GroupConfig, InstanceLogin, KnownNode, NodeAnswers, RedisCluster,
-    RedisClusterConfig, RedisClusterName,
-};
-use crate::core::redis_clusters::{ClusterAction, ClusterRequest, ClusterSightings, check_request, known_nodes};
+use crate::core::model::{By, ClusterPicture, GroupConfig, InstanceLogin, RedisCluster, RedisClusterName};
+use crate::core::redis_clusters::{ClusterAction, ClusterRequest, SlotFindings, check_request};
 use crate::core::settings;
 use crate::core::state::{Command, RedisClusterChange, Rejection, State};
 
@@ -38,14 +37,15 @@ pub(in crate::core::conversations) async fn request(
         // The addresses that the request names are asked like spares.
         let mut wider = RedisCluster::clone(cluster);
         match &request.action {
-            ClusterAction::Promote(_) => {}
+            ClusterAction::Promote(_) | ClusterAction::Close { .. } | ClusterAction::Reshard(_) => {}
             ClusterAction::Replace { by, .. } => wider.work.freed.extend(by),
             ClusterAction::Takeover { at } => wider.work.freed.extend(at),
         }
         let picture = fresh_picture(context, &state, &wider).await;
+        let found = ask_about_slots(context, &state, cluster, &picture, &request.action).await;
         let (plan, work) = {
             let (scene, known) = (scene(context, &state, cluster, &picture), context.redis_clusters());
-            check_request(&scene, &request.action, (context.node(), &known.witnesses))
+            check_request(&scene, &request.action, (context.node(), &known.witnesses), &found)
         };
         if !request.check && !plan.refused.is_empty() {
             let reasons = plan.refused.join("; ");
@@ -67,6 +67,29 @@ pub(in crate::core::conversations) async fn request(
     }
 }
 
+async fn ask_about_slots(
+    context: &dyn LeaderContext,
+    state: &State,
+    cluster: &RedisCluster,
+    picture: &ClusterPicture,
+    action: &ClusterAction,
+) -> SlotFindings {
+    let (config, kept) = (&state.config_of(&cluster.config), &KeptLinks::default());
+    let calls = Calls { context, config, kept };
+    let found = match action {
+        ClusterAction::Close { .. } => describe_open(calls, picture).await,
+        ClusterAction::Reshard(by) => measure(calls, picture, *by).await.map(|sizes| SlotFindings {
+            sizes,
+            ..SlotFindings::default()
+        }),
+        _ => Ok(SlotFindings::default()),
+    };
+    found.unwrap_or_else(|stop| SlotFindings {
+        fault: Some(stop.to_string()),
+        ..SlotFindings::default()
+    })
+}
+
 async fn fresh_picture(context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> ClusterPicture {
     let sightings = context.redis_clusters().sightings(&cluster.name);
     let mut questions = Questions::new(state.config_of(&cluster.config), sightings);
@@ -84,72 +107,6 @@ pub(in crate::core::conversations) async fn fresh_pictures<'a>(
         (cluster.name.clone(), Arc::new(picture))
     });
     all(asked).await
-}
-
-/// What the seeds of a fleet file answer, and the Redis Clusters that they lead to.
-pub(in crate::core::conversations) async fn ask_seeds(
-    context: &dyn LeaderContext,
-    state: &State,
-    request: &FleetRequest,
-) -> BTreeMap<RedisClusterName, SeenSeeds> {
-    let asked = seeds_to_ask(state, request).into_iter();
-    let asked = asked
-        .map(|(name, wanted, config)| async move { (name.clone(), ask_seeds_of(context, name, wanted, config).await) });
-    all(asked).await
-}
-
-async fn ask_seeds_of(
-    context: &dyn LeaderContext,
-    name: &RedisClusterName,
-    wanted: RedisClusterConfig,
-    config: GroupConfig,
-) -> SeenSeeds {
-    let resolved = resolve_seeds(context, &wanted.seeds).await;
-    let addresses: BTreeSet<Address> = resolved.values().flatten().flatten().copied().collect();
-    let mut questions = Questions::new(config, ClusterSightings::default());
-    questions.ask(context, &addresses).await;
-    let answers = |addresses: Vec<Address>| {
-        let mut results = addresses
-            .iter()
-            .filter_map(|address| Some((*address, questions.sightings.at(*address)?)));
-        let answering = results
-            .clone()
-            .find_map(|(address, result)| Some((address, result.clone().ok()?)));
-        let fault = results.find_map(|(_, result)| Some(result.as_ref().err()?.why().to_string()));
-        answering.ok_or_else(|| fault.unwrap_or_else(|| "has no address".to_owned()))
-    };
-    let seeds = resolved.into_iter().map(|(seed, addresses)| {
-        let addresses = addresses.map_err(|why| format!("cannot be resolved: {why}"));
-        (seed, addresses.and_then(answers))
-    });
-    let seeds: BTreeMap<String, Result<_, String>> = seeds.collect();
-    // The first seed that knows any slots stands for all: the plan refuses those that are of another Redis Cluster.
-    let mut answering = wanted.seeds.iter().filter_map(|seed| seeds.get(seed)?.as_ref().ok());
-    let first = answering.find(|(_, answers)| answers.view.knows_slots());
-    let known = |(address, answers): &(Address, Arc<NodeAnswers>)| {
-        let node = KnownNode {
-            address: *address,
-            shard: None,
-            is_primary: false,
-            run_id: None,
-        };
-        (answers.view.id.clone(), node)
-    };
-    let mut cluster = RedisCluster {
-        name: name.clone(),
-        version: 0,
-        changed: 0,
-        nodes: first.map(known).into_iter().collect(),
-        config: wanted,
-        work: ClusterWork::default(),
-    };
-    let picture = questions.look(context, &cluster).await;
-    cluster.nodes = known_nodes(&cluster, &picture);
-    SeenSeeds {
-        seeds,
-        cluster,
-        picture,
-    }
 }
 
 /// Refuses to make a group of a node of a Redis Cluster. An instance that does not answer in time is accepted.

@@ -4,15 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use super::calls::{Calls, KeptLinks};
 use super::orders::Orders;
 use super::questions::Questions;
+use super::slot_run::SlotRun;
+use super::survey::Survey;
 use crate::core::conversations::LeaderContext;
 use crate::core::model::{
     Age, ClusterPicture, ClusterWork, GroupConfig, Instant, PlannedWork, RedisCluster, RedisClusterName, Revision,
     ShardMove, Term,
 };
 use crate::core::redis_clusters::{
-    ClusterOrder, ClusterScene, ClusterSightings, ClusterStep, Next, known_nodes, next_step,
+    ClusterOrder, ClusterScene, ClusterSightings, ClusterStep, Next, OrderKind, known_nodes, next_step,
 };
 use crate::core::state::{Command, RedisClusterChange, State};
 
@@ -33,6 +36,9 @@ const FAILED_MS: Age = 5_000;
 pub struct ClusterWatch {
     name: RedisClusterName,
     questions: Questions,
+    /// The connections for work on slots, while there is some.
+    kept: KeptLinks,
+    survey: Survey,
     picture: Option<Arc<ClusterPicture>>,
     news_at: Option<Instant>,
     /// What the last turn knew of the state.
@@ -58,6 +64,8 @@ impl ClusterWatch {
         Self {
             name,
             questions: Questions::new(GroupConfig::default(), ClusterSightings::default()),
+            kept: KeptLinks::default(),
+            survey: Survey::default(),
             picture: None,
             news_at: None,
             known: Concerns::default(),
@@ -98,6 +106,9 @@ impl ClusterWatch {
         } else {
             self.questions.config = config;
         }
+        if has_other_login || cluster.work.slots.is_none() || context.term().is_none() {
+            self.kept = KeptLinks::default();
+        }
         let is_concerned = self.is_concerned(&state) || has_other_login;
         self.known = self.concerns(&state);
         // No step goes by answers from before this turn.
@@ -110,6 +121,10 @@ impl ClusterWatch {
             } else {
                 self.waits = None;
             }
+            if picture.is_calm() && !cluster.work.is_open() && cluster.work.moving.is_none() && !is_working {
+                self.survey.renew(context, &self.questions.config, &picture).await;
+            }
+            picture.notable = self.survey.found();
             if let Some((why, since)) = &self.waits {
                 (picture.waits, picture.waits_ms) = (vec![why.clone()], context.now().since(*since));
             }
@@ -178,8 +193,7 @@ impl ClusterWatch {
         let nodes = known_nodes(cluster, picture);
         if nodes != cluster.nodes {
             let on = cluster.version;
-            let is_done = self
-                .commit(context, RedisClusterChange::Nodes { on, nodes })
+            let is_done = commit(context, &self.name, RedisClusterChange::Nodes { on, nodes })
                 .await
                 .is_some();
             return if is_done { MOVING_MS } else { CALM_MS };
@@ -195,6 +209,12 @@ impl ClusterWatch {
                 return due_ms.filter(|ms| *ms > 0).fold(CALM_MS, Age::min);
             }
             Next::Wait(why) | Next::Await(why) => Some(why),
+            Next::Step(ClusterStep { job: Some(job), .. }) => {
+                let (config, kept) = (&self.questions.config, &self.kept);
+                let waited_ms = self.waits.as_ref().map_or(0, |(_, since)| context.now().since(*since));
+                let run = SlotRun::new(Calls { context, config, kept }, term, cluster, picture, waited_ms);
+                run.run(*job).await.err()
+            }
             Next::Step(step) => self.take(context, term, cluster, step).await.err(),
         };
         let since = self
@@ -209,6 +229,8 @@ impl ClusterWatch {
             Some(_) if cluster.work.replacing.is_some() && !moves_on && context.now().since(since) < CALM_MS => {
                 3 * MOVING_MS
             }
+            // Clients miss keys that have moved until the successor of a dead source is told.
+            Some(_) if cluster.work.slots.is_some() => 3 * MOVING_MS,
             Some(_) if cluster.work.moving.is_none() && cluster.work.recovery.is_none() => WAITING_MS,
             _ => MOVING_MS,
         }
@@ -243,7 +265,7 @@ impl ClusterWatch {
         let mut fault = orders.against(&step.orders).await;
         let committed;
         if let Some(work) = step.work.filter(|work| fault.is_none() && **work != cluster.work) {
-            committed = self.commit_work(context, cluster, work).await?;
+            committed = commit_work(context, cluster, work).await?;
             orders.cluster = &committed;
         }
         if step.orders.is_empty() {
@@ -258,6 +280,17 @@ impl ClusterWatch {
                 .clone()
                 .filter(|_| *orders.was_sent.get_mut());
         }
+        let migrates = step
+            .orders
+            .iter()
+            .any(|order| matches!(order.kind, OrderKind::Migrate { .. }));
+        if let Some(fault) = fault.as_ref().filter(|_| migrates) {
+            let mut work = Box::new(orders.cluster.work.clone());
+            let batches = work.slots.iter_mut().filter_map(|slots| slots.batch.as_mut());
+            batches.for_each(|batch| batch.fault.clone_from(fault));
+            commit_work(context, orders.cluster, work).await?;
+            return Err(fault.clone());
+        }
         self.last_orders = Some(LastOrders {
             orders: step.orders,
             again_at: context.now().plus(if fault.is_some() { FAILED_MS } else { AGAIN_MS }),
@@ -265,32 +298,31 @@ impl ClusterWatch {
         });
         fault.map_or(Ok(()), Err)
     }
+}
 
-    /// Returns the record with this work, as it was committed.
-    async fn commit_work(
-        &self,
-        context: &dyn LeaderContext,
-        cluster: &RedisCluster,
-        work: Box<ClusterWork>,
-    ) -> Result<RedisCluster, String> {
-        let change = RedisClusterChange::Work {
-            on: cluster.version,
-            work: work.clone(),
-        };
-        let version = self.commit(context, change).await;
-        Ok(RedisCluster {
-            version: version.ok_or("the next step is not committed yet")?,
-            work: *work,
-            ..cluster.clone()
-        })
-    }
+/// Returns the record with this work, as it was committed.
+pub(super) async fn commit_work(
+    context: &dyn LeaderContext,
+    cluster: &RedisCluster,
+    work: Box<ClusterWork>,
+) -> Result<RedisCluster, String> {
+    let change = RedisClusterChange::Work {
+        on: cluster.version,
+        work: work.clone(),
+    };
+    let version = commit(context, &cluster.name, change).await;
+    Ok(RedisCluster {
+        version: version.ok_or("the next step is not committed yet")?,
+        work: *work,
+        ..cluster.clone()
+    })
+}
 
-    /// Returns the new version of the record. What was refused is planned again by the next turn.
-    async fn commit(&self, context: &dyn LeaderContext, change: RedisClusterChange) -> Option<Revision> {
-        let name = self.name.clone();
-        let reply = context.propose(Command::RedisCluster { name, change }, None).await;
-        reply.ok()?.done_at()
-    }
+/// Returns the new version of the record. What was refused is planned again by the next turn.
+async fn commit(context: &dyn LeaderContext, name: &RedisClusterName, change: RedisClusterChange) -> Option<Revision> {
+    let name = name.clone();
+    let reply = context.propose(Command::RedisCluster { name, change }, None).await;
+    reply.ok()?.done_at()
 }
 
 pub(super) fn scene<'a>(

@@ -1,5 +1,5 @@
 use crate::core::detection::{
-    ViewError, connection_ages, has_open_migration, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
+    ViewError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
 use crate::core::model::{ClusterInfo, ClusterSettings, ClusterView, Failing, NodeLine};
 use crate::core::resp::Reply;
@@ -69,7 +69,7 @@ fn the_views_of_real_servers_are_read() {
     for (text, expected) in releases {
         let view = parse_cluster_nodes(text).unwrap();
         assert_eq!(Vec::from_iter(view.lines().map(|(_, line)| in_words(line))), expected);
-        assert_eq!(Vec::from_iter(view.open.ranges()), [(77, 77), (9_000, 9_000)]);
+        assert_eq!(Vec::from_iter(view.open().ranges()), [(77, 77), (9_000, 9_000)]);
         assert!(view.has_handshake && view.knows_slots());
     }
 }
@@ -182,18 +182,4 @@ fn connections_are_never_taken_for_older_than_they_are() {
     ] {
         assert_eq!(connection_ages(&Reply::bulk(text)), expected, "{text}");
     }
-}
-
-#[test]
-fn a_migration_is_open_until_it_has_ended() {
-    for (state, is_open) in [
-        ("snapshotting", true),
-        ("success", false),
-        ("failed", false),
-        ("cancelled", false),
-    ] {
-        let reply = Reply::Array(vec![Reply::Array(Reply::bulks(["name", "a", "state", state]))]);
-        assert_eq!(has_open_migration(&reply), is_open, "{state}");
-    }
-    assert!(!has_open_migration(&Reply::error("ERR unknown subcommand")));
 }

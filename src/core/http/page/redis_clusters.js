@@ -31,6 +31,10 @@ function answers(node) {
   return node['in-sync'] ? state('good', 'in sync') : state('warn', 'not in sync');
 }
 
+const slot = (number, text) => (number === null ? '' : `${number}: ${text}`);
+const largest = (node) => slot(node['largest-slot'], count(node['largest-slot-keys'], 'key'));
+const hottest = (node) => slot(node['hottest-slot'], span(node['hottest-slot-cpu-ms']));
+
 // `one` is the reply to /v1/status/NAME, and `past` that to /v1/history/NAME.
 export function redisCluster(one, past, now) {
   const row = one['redis-cluster'];
@@ -54,6 +58,8 @@ export function redisCluster(one, past, now) {
     node.slots || '',
     node.keys ?? '',
     memory(node),
+    largest(node),
+    hottest(node),
     node.version,
   ]);
   const columns = [
@@ -65,6 +71,8 @@ export function redisCluster(one, past, now) {
     ['Slots', 'number wide'],
     ['Keys', 'number wide'],
     ['Memory', 'wide'],
+    ['Largest slot', 'wide'],
+    ['Hottest slot', 'wide'],
     ['Version', 'wide'],
   ];
   const spares = one.spares.map((spare) => [spare.address, spare.address, spare.zone, spare.unfit || 'ready']);

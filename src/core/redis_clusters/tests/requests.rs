@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::model::{Node, PlannedWork, ServerRelease};
 use crate::core::redis_clusters::testing::{Bench, Case, at, check, id};
-use crate::core::redis_clusters::{ClusterAction, Witnesses, check_request};
+use crate::core::redis_clusters::{ClusterAction, SlotFindings, Witnesses, check_request};
 use crate::core::state::Command;
 
 /// Puts the work on record if it is accepted, and returns the reply in words. The other nodes of cfgserver miss these primaries.
@@ -15,7 +15,7 @@ fn ask_with(bench: &mut Bench, action: &ClusterAction, reports: &[&[u8]]) -> Str
         let missing = missing.iter().map(|primary| (id(*primary), 60_000));
         witnesses.put(node, missing.collect(), bench.picture.at);
     }
-    let (plan, work) = check_request(&bench.scene(), action, (1, &witnesses));
+    let (plan, work) = check_request(&bench.scene(), action, (1, &witnesses), &SlotFindings::default());
     if !plan.refused.is_empty() {
         return format!("refused: {}", plan.refused.join("; "));
     }

@@ -90,7 +90,7 @@ const MOVES: &[Case] = &[
     ("a voter has just died", |b| { wish(b, 4); b.cut(2) }, "wait: h2:7002, the primary of shard 2, does not answer"),
     ("only cfgserver misses a voter", |b| { wish(b, 4); b.cut(2); b.pass(4_000) }, "..; 4 CLUSTER FAILOVER"),
     ("a voter is suspected", |b| { wish(b, 4); b.belief(3, 2).failing = Failing::Suspected }, "wait: ..counts as failed for other nodes"),
-    ("a slot is open", |b| { wish(b, 4); b.answers(1).view.open = slots(7, 7) }, "wait: shard 1: its slots are open, or being moved"),
+    ("a slot is open", |b| { wish(b, 4); b.open(1, 7) }, "wait: shard 1: its slots are open, or being moved"),
     ("paused", |b| { wish(b, 4); b.switch(PlannedWork::Paused) }, "wait: planned work is paused.."),
     ("observed", |b| { wish(b, 4); b.configure(|config| config.settings.push(Setting::Mode(Mode::Observe))) }, "wait: carts is in mode observe"),
     ("a drain", |b| b.drain(1), "record [moving taken]; 4 CLUSTER FAILOVER"),

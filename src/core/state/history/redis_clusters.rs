@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::changes::{Object, inherited, texts};
 use crate::core::model::{Address, KnownNodes, OwnSettings, RedisCluster, ShardNumber, Timestamp};
+use crate::core::text::{count, data_size};
 
 pub(super) fn note(object: &mut Object<'_>, old: Option<&RedisCluster>, new: Option<&RedisCluster>, now: Timestamp) {
     let text = |cluster: &RedisCluster| {
@@ -68,6 +69,7 @@ fn work(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
         };
         object.option("takeover", None, Some(given_up));
     }
+    slots(object, old, new);
     if let Some(given_up) = new
         .work
         .given_up
@@ -75,5 +77,34 @@ fn work(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
         .filter(|_| old.work.given_up != new.work.given_up)
     {
         object.option("move given up", None, Some(given_up.why.clone()));
+    }
+}
+
+/// Each plan and the end are news; not each batch.
+fn slots(object: &mut Object<'_>, old: &RedisCluster, new: &RedisCluster) {
+    let (before, after) = (old.work.slots.as_ref(), new.work.slots.as_ref());
+    if let Some(after) = after.filter(|after| before.is_none_or(|before| before.rounds != after.rounds)) {
+        let slots = after
+            .batch
+            .as_ref()
+            .map_or_else(|| after.left(), |batch| batch.slots.clone());
+        let planned = match slots.is_empty() {
+            true => "begins".to_owned(),
+            false => format!(
+                "{} ({slots}) with {}",
+                count(slots.count(), "slot"),
+                data_size(after.left_bytes())
+            ),
+        };
+        object.option(&after.goal.to_string(), None, Some(planned));
+    }
+    if let (Some(before), None) = (before, after) {
+        let moved = format!(
+            "{} with {}",
+            count(before.moved.count(), "slot"),
+            data_size(before.moved_bytes)
+        );
+        let end = new.work.halted.as_ref().map_or("done".to_owned(), ToString::to_string);
+        object.option(&before.goal.to_string(), None, Some(format!("after {moved}: {end}")));
     }
 }

@@ -1,15 +1,13 @@
 //! What needs attention in a Redis Cluster, and what should be known.
 
 use super::places;
-use crate::core::model::{Age, ClusterNodeId, ClusterSettings, Mode, PictureNode, Presence, ShardNumber, Slots};
+use crate::core::model::{Age, ClusterNodeId, ClusterSettings, Mode, PictureNode, Presence, ShardNumber};
 use crate::core::planned_work::HELD_MS;
 use crate::core::redis_clusters::{ClusterScene, choose_spare, lost_nodes, spare_fault, strayed_replicas};
 use crate::core::status::drains::is_announced;
 use crate::core::status::{Finding, Sources};
 use crate::core::text::{count, span};
 
-/// Gossip takes a moment, and `redis-cli --cluster reshard` opens one slot after the other.
-const PASSING_MS: Age = 5_000;
 /// Without any node that answers, none can confirm that the others are down.
 const ALL_SILENT_MS: Age = 1_000;
 
@@ -29,6 +27,7 @@ named_enum! {
         Strayed = "cluster-replica-strayed",
         Disagree = "cluster-nodes-disagree",
         Open = "cluster-slots-open",
+        Halted = "cluster-change-given-up",
         Retired = "cluster-former-node",
         OnePlace = "cluster-majority-in-one-place",
     }
@@ -56,6 +55,7 @@ pub(super) fn of(sources: &Sources<'_>, scene: &ClusterScene<'_>) -> (Vec<Findin
     };
     found.majority();
     found.slots();
+    found.slot_work();
     found.nodes();
     scene.picture.shards.keys().for_each(|shard| found.shard(*shard));
     places::add(&mut found);
@@ -75,10 +75,6 @@ fn line(kind: &str, what: String, text: String, brief: &str) -> Finding {
         count: 1,
         names: Vec::new(),
     }
-}
-
-fn slots(slots: &Slots) -> String {
-    format!("{} {slots}", if slots.count() == 1 { "slot" } else { "slots" })
 }
 
 impl Findings<'_> {
@@ -127,53 +123,6 @@ impl Findings<'_> {
         }
     }
 
-    fn slots(&mut self) {
-        let picture = self.scene.picture;
-        let having = |has: &dyn Fn(&PictureNode) -> bool| {
-            let nodes = picture.nodes.values().filter(|node| has(node)).take(2);
-            Vec::from_iter(nodes.map(|node| node.address.to_string())).join(" and ")
-        };
-        if !picture.uncovered.is_empty() {
-            let text = "uncovered: no node has them".to_owned();
-            self.problem(
-                Problem::Uncovered,
-                "slots are uncovered",
-                slots(&picture.uncovered),
-                text,
-            );
-        }
-        if !picture.disputed.is_empty() {
-            let owners = having(&|node| !Slots::shared([&node.slots, &picture.disputed]).is_empty());
-            let text = format!("disputed: claimed by {owners}");
-            self.problem(Problem::Disputed, "slots are disputed", slots(&picture.disputed), text);
-        }
-        if !picture.open.is_empty() {
-            let nodes = having(&|node| node.answers().is_some_and(|answers| !answers.view.open.is_empty()));
-            match picture.open_ms >= PASSING_MS {
-                true => {
-                    let text = format!(
-                        "open for {} at {nodes}: a migration has not ended",
-                        span(picture.open_ms)
-                    );
-                    self.problem(Problem::Open, "slots are open", slots(&picture.open), text);
-                }
-                false => self.note(Problem::Open.kind(), slots(&picture.open), format!("open at {nodes}")),
-            }
-        }
-        let first = picture.disagreeing.first().and_then(|id| picture.nodes.get(id));
-        if let Some(first) = first.filter(|_| picture.disagree_ms >= PASSING_MS) {
-            let (what, since) = (
-                count(picture.disagreeing.len() as u64, "node"),
-                span(picture.disagree_ms),
-            );
-            let text = format!(
-                "disagree with others about slots or nodes for {since}, such as {}",
-                first.address
-            );
-            self.problem(Problem::Disagree, "nodes disagree", what, text);
-        }
-    }
-
     fn nodes(&mut self) {
         let (scene, picture) = (self.scene, self.scene.picture);
         let silence_ms = scene.state.config_of(&scene.cluster.config).silence_ms();
@@ -208,7 +157,9 @@ impl Findings<'_> {
                     let text = format!("down for {}: {role}{}", span(*ms), self.fate(id, node));
                     self.problem(Problem::NodeDown, "nodes are down", what, text);
                 }
-                Presence::Up if node.shard.is_none() && picture.uncovered.is_empty() => {
+                Presence::Up
+                    if node.shard.is_none() && picture.uncovered.is_empty() && scene.cluster.work.slots.is_none() =>
+                {
                     self.note(
                         "cluster-node-idle",
                         what,
@@ -313,6 +264,7 @@ impl Findings<'_> {
         };
         let text = format!("has one copy: {why}");
         match replicas.iter().any(|node| self.is_announced(node)) {
+            _ if self.scene.cluster.config.shape.replicas == Some(0) => self.note(Problem::OneCopy.kind(), what, text),
             true => self.note(Problem::OneCopy.kind(), what, text + ", on a drained host"),
             false => self.problem(Problem::OneCopy, "shards have one copy", what, text),
         }
@@ -327,6 +279,7 @@ impl Findings<'_> {
                 .replacing
                 .as_ref()
                 .is_some_and(|one| one.spare_address == address)
+                || cluster.work.joining().any(|other| other == address)
         };
         for spare in cluster.spares().filter(|spare| !is_joining(*spare)) {
             if let Some(why) = spare_fault(scene, spare, None) {
@@ -339,7 +292,12 @@ impl Findings<'_> {
                 .outside
                 .get(address)
                 .and_then(|result| result.as_ref().ok());
-            if answers.is_some_and(|answers| answers.view.id == *id) {
+            let leaves = cluster
+                .work
+                .slots
+                .iter()
+                .any(|slots| slots.plan.leaving.contains_key(id));
+            if answers.is_some_and(|answers| answers.view.id == *id) && !leaves {
                 let text =
                     "was replaced, and runs: it is reset once it is a replica of a shard with another copy. Or stop it"
                         .to_owned();

@@ -2,16 +2,18 @@
 
 mod findings;
 mod places;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::slots::SlotChange;
 use super::findings::finding;
 use super::hosts::HostParts;
 use super::{Finding, Health, InstanceState, MemoryUse, Source, Sources};
 use crate::core::model::{
-    Age, ClusterNodeId, ClusterPicture, Mode, PictureNode, Presence, RedisCluster, ShardNumber, Slots,
+    Age, ClusterNodeId, ClusterPicture, Mode, NotableSlots, PictureNode, Presence, RedisCluster, ShardNumber, Slots,
 };
 use crate::core::redis_clusters::{ClusterScene, spare_fault};
 use crate::core::state::Zones;
@@ -37,6 +39,12 @@ pub struct RedisClusterRow {
     pub nodes_agreeing: u64,
     /// Whether `cfgserver changes` has work in it.
     pub changing: bool,
+    /// The work on its slots, while there is some.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slot_change: Option<SlotChange>,
+    /// The largest and the hottest slot of all its shards.
+    #[serde(flatten)]
+    pub notable: NotableSlots,
     /// The memory of its primaries.
     #[serde(flatten)]
     pub memory: MemoryUse,
@@ -56,6 +64,9 @@ pub struct RedisClusterStatus {
     /// Its nodes, shard by shard, each primary first.
     pub instances: Vec<ClusterNodeRow>,
     pub spares: Vec<SpareRow>,
+    /// Why the last work on slots has ended before its goal; empty if it has not.
+    #[serde(default)]
+    pub halted: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +86,8 @@ pub struct ClusterNodeRow {
     pub in_sync: bool,
     pub slots: u64,
     pub keys: Option<u64>,
+    #[serde(flatten)]
+    pub notable: NotableSlots,
     #[serde(flatten)]
     pub memory: MemoryUse,
     /// Such as `7.0.15`, or `Valkey 9.0.1`; empty when unknown.
@@ -136,6 +149,12 @@ impl RedisClusterStatus {
             notes,
             instances,
             spares: spares.collect(),
+            halted: cluster
+                .work
+                .halted
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
         }
     }
 }
@@ -173,6 +192,7 @@ fn node_row(picture: &ClusterPicture, id: &ClusterNodeId, node: &PictureNode, zo
         }),
         slots: node.slots.count(),
         keys: node.facts().map(|facts| facts.keys),
+        notable: picture.notable.get(id).copied().unwrap_or_default(),
         memory: memory_of(node),
         version: node
             .last
@@ -201,11 +221,13 @@ fn summary(scene: &ClusterScene<'_>, health: Health) -> RedisClusterRow {
         mode: scene.state.config_of(&scene.cluster.config).mode,
         releases: Vec::from_iter(releases.collect::<BTreeSet<_>>()),
         shards: picture.shards.len() as u64,
-        slots_served: served.without(&picture.disputed).count(),
+        slots_served: Slots::union([&served.without(&picture.disputed), &slots::in_passing(scene)]).count(),
         nodes: picture.nodes.len().max(scene.cluster.nodes.len()) as u64,
         nodes_up,
         nodes_agreeing: nodes_up.saturating_sub(picture.disagreeing.len() as u64),
         changing: scene.cluster.work.is_open(),
+        slot_change: SlotChange::of(scene),
+        notable: slots::most_notable(picture),
         memory,
     }
 }

@@ -7,7 +7,7 @@ use crate::core::model::{Address, HostPort, RedisClusterConfig, RedisClusterName
 use crate::tools::fleet_file::table::{self, Entry, entries, text, texts};
 
 pub(super) const SECTION: &str = "redis-clusters";
-const OWN: [&str; 3] = ["seeds", "spares", "replace-after"];
+const OWN: [&str; 5] = ["seeds", "spares", "replace-after", "shards", "replicas"];
 
 /// All options of the section.
 pub(super) fn options() -> Vec<&'static str> {
@@ -34,6 +34,8 @@ impl Reader {
                 "seeds" => seeds(entry.value).map(|seeds| config.seeds = seeds),
                 "spares" => spares(entry.value).map(|spares| config.spares = spares),
                 "replace-after" => replace_after(entry.value).map(|after| config.replace_after = after),
+                "shards" => table::number(entry.value).map(|shards| config.shape.shards = Some(shards)),
+                "replicas" => table::number(entry.value).map(|replicas| config.shape.replicas = Some(replicas)),
                 option if table::row(option).is_some_and(|row| RedisClusterConfig::SETTINGS.contains(&row.name)) => {
                     config.settings.extend(self.setting(source, &of, &entry, &OWN));
                     continue;
@@ -47,7 +49,7 @@ impl Reader {
                 self.fault(source, entry.at, format!("{}: {fault}", entry.name));
             }
         }
-        if !given.iter().any(|option| option == "seeds") {
+        if !given.iter().any(|option| option == "seeds" || option == "shards") {
             self.fault(
                 source,
                 entry.at,

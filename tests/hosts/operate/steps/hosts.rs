@@ -56,9 +56,9 @@ fn reboot(run: &mut Run, upgrades: bool) {
                 server.stop();
             }
         }
-        run.fleet.shards.on_host(host.ip).for_each(Server::stop);
+        run.fleet.shards_on(host.ip).for_each(Server::stop);
         run.meanwhile();
-        run.fleet.shards.launch(host.ip, &run.fleet.programs);
+        run.fleet.launch_shards(host.ip);
         for address in &addresses {
             let has_tls = run
                 .fleet

@@ -214,7 +214,7 @@ pub(super) fn power_cut(run: &mut Run) {
     run.fleet.nodes.iter_mut().for_each(|node| node.process.kill());
     let members = run.fleet.groups.iter_mut().flat_map(|group| &mut group.members);
     members
-        .chain(&mut run.fleet.shards.servers)
+        .chain(run.fleet.shards.iter_mut().flat_map(|shards| &mut shards.servers))
         .for_each(|member| member.process.kill());
     run.fleet.nodes.iter_mut().for_each(Node::start);
     run.fleet.nodes.iter_mut().for_each(Node::wait_ready);
@@ -229,6 +229,6 @@ pub(super) fn power_cut(run: &mut Run) {
         let servers = run.fleet.on_host(host.ip).into_iter();
         let addresses: Vec<SocketAddr> = servers.map(|(group, member)| run.take_away(group, member)).collect();
         run.fleet.launch(&addresses);
-        run.fleet.shards.launch(host.ip, &run.fleet.programs);
+        run.fleet.launch_shards(host.ip);
     }
 }

@@ -1,0 +1,89 @@
+//! Slots go on moving when the leader, the giver, the taker or a replica dies in the middle.
+
+use std::time::Duration;
+
+use super::resharding::{LISTS, RESHARD, assert_even, two_large_slots, wait_for_keys};
+use super::{NAME, Shards, Writers, expect, manage, run, status, wait_well, watcher, with_each_release};
+use crate::world::{Cluster, FAILOVER, Lab, Node, is_long_run, number_from_environment, wait_until};
+
+#[track_caller]
+fn wait_for_the_end(node: &Node) {
+    let deadline = crate::world::now() + 2 * FAILOVER;
+    while run(node, &["changes"]).0 != 0 {
+        assert!(
+            crate::world::now() < deadline,
+            "{}{}",
+            run(node, &["changes"]).1,
+            run(node, &["status", NAME]).1
+        );
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(status(node)["halted"], "");
+}
+
+/// The successor of Redis does not know that keys have left: clients would write them anew.
+#[test]
+fn no_key_is_written_twice_when_the_giver_dies_half_way() {
+    let Some(lab) = Lab::open() else { return };
+    let (mut shards, tags) = two_large_slots(&lab, std::path::Path::new("redis-server"), &[]);
+    let lists = |tag| Vec::from_iter((0..100).map(|number| format!("{tag}list:{number}")));
+    let (node, writers) = (
+        watcher(&lab, &shards, ""),
+        Writers::of(&shards, tags.iter().map(lists).collect()),
+    );
+    expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
+    let taker = wait_for_keys(&shards);
+    while shards.servers[taker].number(&["DBSIZE"]) < 5_000 {}
+    shards.servers[0].kill();
+    wait_for_the_end(&node);
+    assert_eq!(writers.lost(), 0);
+    shards.wait_closed(40_200);
+}
+
+/// Each round makes one shard fuller, reshards, and kills another process after another time.
+#[test]
+fn changes_go_on_after_a_death_in_each() {
+    let rounds = number_from_environment("CFGSERVER_TEST_CHANGES", if is_long_run() { 14 } else { 3 });
+    with_each_release(|lab, program| {
+        let mut shards = Shards::start(lab, program, Shards::THREE, &[]);
+        let mut cluster = Cluster::prepare(lab, 3);
+        cluster.start_all();
+        manage(&cluster.nodes[0], &shards.section(NAME, ""));
+        shards.fill("all:", 3_000, 1_000);
+        let writers = Writers::everywhere(&shards);
+        for round in 0..rounds {
+            wait_well(&cluster.nodes[0], 6);
+            let script = "for _, key in ipairs(redis.call('KEYS', 'more:*')) do redis.call('DEL', key) end return 1";
+            shards
+                .owners()
+                .for_each(|server| _ = server.call(&["EVAL", script, "0"]));
+            shards.owners().nth(round % 3).unwrap().fill("more:", 6_000, 1_000);
+            let keys: usize = shards.keys().iter().sum();
+            assert!(keys > 3_000 + LISTS);
+            let begin = [&RESHARD[..], &["--no-wait"]].concat();
+            wait_until("the resharding begins", FAILOVER, || {
+                run(&cluster.nodes[0], &begin).0 == 0
+            });
+            std::thread::sleep(Duration::from_millis(round as u64 * 61 % 250));
+            match round * 3 % 7 {
+                6 => {
+                    let leader = cluster.leader();
+                    cluster.nodes[leader].kill();
+                    cluster.nodes[leader].start();
+                    wait_for_the_end(&cluster.nodes[0]);
+                }
+                victim => {
+                    shards.servers[victim].kill();
+                    wait_for_the_end(&cluster.nodes[0]);
+                    // Without its data it must not come back as a primary.
+                    wait_until("its replica has taken over", FAILOVER, || shards.owners().count() == 3);
+                    shards.servers[victim].restart();
+                }
+            }
+            wait_well(&cluster.nodes[0], 6);
+            shards.wait_closed(keys);
+        }
+        assert_eq!(writers.lost(), 0);
+        assert_even(&shards);
+    });
+}

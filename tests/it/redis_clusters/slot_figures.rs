@@ -1,0 +1,60 @@
+//! The figures of `docs/benchmarks.md` about slots. They print times and assert only that no write is lost.
+
+use std::process::Command;
+
+use super::resharding::RESHARD;
+use super::{Shards, Writers, expect, watcher, with_each_release};
+use crate::world::{now, number_from_environment};
+
+/// cfgserver moves slots from the first of two shards to the second one, and `redis-cli` moves the same ones back.
+#[test]
+#[ignore = "a measurement"]
+fn beside_redis_cli() {
+    let mib = number_from_environment("CFGSERVER_MOVED_MIB", 100);
+    with_each_release(|lab, program| {
+        let shards = Shards::start(lab, program, &[&[1, 2], &[3, 4]], &["cluster-node-timeout 15000"]);
+        let [first, second] = [0, 2].map(|at| &shards.servers[at]);
+        first.fill("key:", mib * 4_096, 1_000);
+        let (node, writers) = (watcher(lab, &shards, ""), Writers::everywhere(&shards));
+        let keys = || second.number(&["DBSIZE"]);
+        let (before, began) = (keys(), now());
+        writers.longest();
+        expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
+        let planned = now();
+        expect(&node, &["changes", "--watch"], 0, "");
+        let (moved, longest, errors) = (keys() - before, writers.longest(), writers.errors());
+        println!(
+            "cfgserver: {moved} keys in {:.2?} after {:.2?} for plans, longest write {longest:.0?}, {errors} errors; keys {:?}",
+            now() - planned,
+            planned - began,
+            shards.keys()
+        );
+        // It takes the lowest slots, which are those that have come.
+        let ranges = second.own_slots();
+        let lowest: usize = ranges.split('-').next().unwrap().parse().unwrap();
+        let mut other = Command::new("redis-cli");
+        other.args([
+            "--cluster",
+            "reshard",
+            &first.name(),
+            "--cluster-yes",
+            "--cluster-from",
+            &second.id(),
+        ]);
+        other.args([
+            "--cluster-to",
+            &first.id(),
+            "--cluster-slots",
+            &(shards.slots[1].0 - lowest).to_string(),
+        ]);
+        let (before, began) = (keys(), now());
+        assert!(other.output().unwrap().status.success());
+        println!(
+            "redis-cli: {} keys in {:.2?}, longest write {:.0?}",
+            before - keys(),
+            now() - began,
+            writers.longest()
+        );
+        assert_eq!(writers.lost(), 0);
+    });
+}
