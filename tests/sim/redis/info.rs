@@ -21,6 +21,12 @@ impl Fleet {
             u8::from(loading),
             u8::from(server.appends),
         );
+        let keys = if loading { 0 } else { self.keys(who) };
+        _ = write!(
+            text,
+            "rdb_changes_since_last_save:{}\r\n",
+            keys.abs_diff(server.loaded_keys)
+        );
         if server.version.starts_with('7') {
             _ = write!(text, "rdb_last_load_keys_loaded:{}\r\n", server.loaded_keys);
         }
@@ -50,7 +56,6 @@ impl Fleet {
             _ = write!(text, "master_failover_state:{state}\r\n");
         }
         _ = write!(text, "master_repl_offset:{offset}\r\n\r\n# Keyspace\r\n");
-        let keys = if loading { 0 } else { self.keys(who) };
         if keys > 0 {
             _ = write!(text, "db0:keys={keys},expires=0,avg_ttl=0\r\n");
         }
