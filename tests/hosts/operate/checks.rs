@@ -223,6 +223,8 @@ fn complain(name: &str, missing: &[&Write]) -> Option<String> {
     ))
 }
 
+/// Instances write a snapshot every five minutes.
+const SNAPSHOT_MS_MAX: u64 = 360_000;
 const READING_MS: u64 = 1_000;
 
 /// Waits until all is well; returns what still is not.
@@ -236,6 +238,9 @@ pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
                 .forgiven
                 .keys()
                 .for_each(|group| take_only_keys(fleet, *group, &text));
+            if run.restored_at.is_some_and(|at| since < at + SNAPSHOT_MS_MAX) {
+                take_back_forgotten(fleet, &text);
+            }
             complaint = text;
             None
         }
@@ -257,6 +262,26 @@ fn take_only_keys(fleet: &Fleet, group: usize, complaint: &str) {
     if let Some((address, _)) = stray.filter(|_| fleet.command(&["status", "--json"]).output.contains("\"only-keys\""))
     {
         fleet.command(&["failover", name, "--allow-old-data", "--to", address]);
+    }
+}
+
+/// A former primary starts with a snapshot from between a backup and its restore. No node knows that replication id any more, so it counts
+/// as a server of others, and the status has the command for an operator who knows better.
+fn take_back_forgotten(fleet: &mut Fleet, complaint: &str) {
+    let Some((name, stray)) = complaint
+        .split_once(" is a master")
+        .and_then(|(both, _)| both.split_once(": "))
+    else {
+        return;
+    };
+    let Ok(address) = stray.parse::<std::net::SocketAddr>() else {
+        return;
+    };
+    let status = fleet.command(&["status", name]).output;
+    let command = format!("redis-cli -h {} -p {} REPLICAOF ", address.ip(), address.port());
+    if let Some(((_, primary), server)) = status.split_once(&command).zip(fleet.server(address)) {
+        let primary = primary.split_whitespace().take(2);
+        server.call(&Vec::from_iter(["REPLICAOF"].into_iter().chain(primary)));
     }
 }
 

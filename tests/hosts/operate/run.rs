@@ -34,6 +34,8 @@ pub(crate) struct Run {
     pub(crate) books: Excuses,
     /// Backups of the nodes from the beginning of the last rounds, the oldest one first.
     pub(crate) backups: Vec<PathBuf>,
+    /// When the nodes last forgot which replication ids their groups have had.
+    pub(crate) restored_at: Option<u64>,
     /// The port of the newest instances, which may belong to no group yet.
     pub(crate) newest_port: u16,
     /// What was done so far.
@@ -99,6 +101,7 @@ impl Run {
             violations: Vec::new(),
             books: Excuses::default(),
             backups: Vec::new(),
+            restored_at: None,
             newest_port: 0,
             story: Vec::new(),
             under_way: Vec::new(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::moment::{last, within};
+use crate::moment::{last, ms, within};
 use crate::operate::design::SPLIT_POOL;
 use crate::operate::operator;
 use crate::operate::run::Run;
@@ -149,6 +149,7 @@ pub(super) fn restore(run: &mut Run) {
     if done.code != 0 {
         return run.violate(format!("the backup cannot be restored: {}", done.said()));
     }
+    run.restored_at = Some(ms());
     run.fleet.nodes[0].start();
     run.fleet.nodes[0].wait_ready();
     for node in 1..run.fleet.nodes.len() {
