@@ -10,6 +10,7 @@ use tracing::{info, warn};
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::settings::change_settings;
+use crate::core::conversations::standing::open_beside;
 use crate::core::conversations::visits::look;
 use crate::core::conversations::{Fence, LeaderContext, LeaderSees};
 use crate::core::failover_planner::FailoverOptions;
@@ -114,7 +115,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, te
     };
     let address = login.address;
     let set = [(StaleReads::SETTING.to_owned(), "yes".to_owned())];
-    let done = match context.links().open_beside(login, term, Fence::ORDER_LIMIT).await {
+    let done = match open_beside(context, (login, term), Fence::ORDER_LIMIT).await {
         Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set).await.map(|_| ()),
         Err(error) => Err(error),
     };

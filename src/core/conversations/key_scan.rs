@@ -5,6 +5,7 @@
 use bytes::Bytes;
 
 use crate::core::conversations::drain::{logins, read_settings};
+use crate::core::conversations::standing::open_beside;
 use crate::core::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
 use crate::core::detection::databases;
 use crate::core::fleet::GroupSample;
@@ -36,7 +37,7 @@ pub async fn clean(
                 return Err("this cluster only watches".to_owned());
             }
             let login = InstanceLogin::new(group.primary, &group.config);
-            let opened = context.links().open_beside(login, term, ASK_LIMIT).await;
+            let opened = open_beside(context, (login, term), ASK_LIMIT).await;
             kept.insert(opened.map_err(|error| error.to_string())?)
         }
     };

@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use tracing::{info, warn};
 
 use crate::core::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
+use crate::core::conversations::standing::open_beside;
 use crate::core::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
 use crate::core::detection::says_full;
 use crate::core::model::{Address, Facts, Group, GroupId, InstanceLogin, Revision, RunId, Term};
@@ -93,7 +94,7 @@ impl Change<'_> {
             return Some(Changed::NotSent);
         }
         let login = InstanceLogin::new(address, &group.config);
-        let mut connection = match context.links().open_beside(login, self.term, ASK_LIMIT).await {
+        let mut connection = match open_beside(context, (login, self.term), ASK_LIMIT).await {
             Ok(connection) => connection,
             Err(error) => return Some(self.unreachable(unanswered(&error))),
         };

@@ -11,9 +11,9 @@ use futures_util::StreamExt;
 use futures_util::stream;
 use tracing::{info, warn};
 
-use crate::core::conversations::LeaderContext;
+use crate::core::conversations::{InstanceConnection, LeaderContext, OrderError};
 use crate::core::leadership::Others;
-use crate::core::model::{Address, Age, Group, InstanceLogin, Instant, Role, Standing, Verdict};
+use crate::core::model::{Address, Age, Group, InstanceLogin, Instant, Role, Standing, Term, Verdict};
 use crate::core::state::{Command, State};
 
 /// Pause between two looks.
@@ -153,6 +153,19 @@ pub(super) async fn may_act_on(context: &dyn LeaderContext, instances: impl FnOn
     };
     stand(context, &state, next).await;
     context.state().header().standing == Standing::Acts
+}
+
+/// Opens a connection for settings or keys, and gives way if it shows a later generation of this cluster.
+pub(super) async fn open_beside(
+    context: &dyn LeaderContext,
+    (login, term): (InstanceLogin, Term),
+    limit: Duration,
+) -> Result<Box<dyn InstanceConnection>, OrderError> {
+    let opened = context.links().open_beside(login, term, limit).await;
+    if let Err(OrderError::Replaced { others, generation }) = &opened {
+        give_way(context, others.clone(), *generation).await;
+    }
+    opened
 }
 
 /// A later generation of this cluster acts: this one gives no orders from now on.

@@ -16,7 +16,7 @@ use std::fmt;
 
 use super::{ClusterScene, SlotJob, primary, recovery, replace, slots};
 use crate::core::model::{
-    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, Facts, NodeAnswers, PromotionKind, Role, RunId, Slots,
+    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, Facts, Loaded, NodeAnswers, PromotionKind, Role, RunId, Slots,
 };
 
 /// The successor of a dead source holds writes for so long after each order, unless its slots are marked sooner.
@@ -74,6 +74,9 @@ pub enum OrderKind {
     Forget(ClusterNodeId),
     /// `CLUSTER RESET HARD`, which deletes the data of a replica.
     Reset,
+    /// `SAVE` and `BGREWRITEAOF`, to a node without keys.
+    SaveEmpty,
+    RewriteEmpty,
     /// `CLUSTER ADDSLOTS` of all slots, to the first node of a new Redis Cluster.
     Found,
     /// Begins an atomic migration.
@@ -113,6 +116,8 @@ impl OrderKind {
             Self::Copy(primary) | Self::CopyAgain(primary) => texts(&["REPLICATE", primary.as_str()]),
             Self::Forget(node) => texts(&["FORGET", node.as_str()]),
             Self::Reset => texts(&["RESET", "HARD"]),
+            Self::SaveEmpty => return texts(&["SAVE"]),
+            Self::RewriteEmpty => return texts(&["BGREWRITEAOF"]),
             // Redis 6 has no ranges.
             Self::Found => [
                 texts(&["ADDSLOTS"]),
@@ -144,7 +149,8 @@ impl OrderKind {
         facts.cluster_enabled
             && match self {
                 Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || facts.primary_link_up),
-                Self::Join { .. } | Self::Copy(_) | Self::Found => !is_replica && facts.keys == 0,
+                Self::Join { .. } | Self::Copy(_) | Self::Found | Self::SaveEmpty => !is_replica && facts.keys == 0,
+                Self::RewriteEmpty => !is_replica && facts.keys == 0 && facts.loaded == Loaded::Unknown,
                 Self::CopyAgain(_) | Self::HoldWrites => is_replica,
                 Self::Migrate { .. } | Self::CancelMigration(_) => !is_replica,
                 Self::Reset => is_replica || facts.keys == 0,

@@ -45,16 +45,6 @@ impl ClusterScene<'_> {
     }
 }
 
-/// The answers of the spare, before and after it has joined. Then it may get another address.
-fn spare_of<'a>(scene: &ClusterScene<'a>, replacing: &Replacement) -> Option<&'a NodeAnswers> {
-    let joined = scene.picture.nodes.get(&replacing.spare).and_then(PictureNode::answers);
-    joined.or_else(|| {
-        scene
-            .outside(replacing.spare_address)
-            .filter(|answers| answers.view.id == replacing.spare)
-    })
-}
-
 pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
     let next = match (clear_retired(scene), &scene.cluster.work.replacing) {
         (Some(orders), _) => orders,
@@ -98,7 +88,10 @@ fn go_on(scene: &ClusterScene<'_>, replacing: &Replacement) -> Next {
     let Some((primary_id, primary)) = picture.primary(shard).filter(|(id, _)| **id != replacing.old) else {
         return wait(format!("{} is still the primary", replacing.old_address));
     };
-    let Some((spare, of_primary)) = spare_of(scene, replacing).zip(primary.answers()) else {
+    let Some((spare, of_primary)) = scene
+        .newcomer(&replacing.spare, replacing.spare_address)
+        .zip(primary.answers())
+    else {
         return wait(format!("the spare {address} does not answer"));
     };
     let order = |kind| Next::order(vec![ClusterOrder::new(address, spare, kind)]);
@@ -193,9 +186,8 @@ pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
         return;
     };
     let (old, joined) = (picture.nodes.get(&replacing.old), picture.nodes.get(&replacing.spare));
-    let spare = spare_of(scene, &replacing);
-    let has_met =
-        joined.is_some() || spare.is_some_and(|spare| spare.view.has_handshake || !spare.view.others.is_empty());
+    let spare = scene.newcomer(&replacing.spare, replacing.spare_address);
+    let has_met = scene.has_met(&replacing.spare, replacing.spare_address);
     let is_back = !replacing.is_asked && old.is_some_and(PictureNode::is_up);
     let is_needless = is_back && (!has_met || picture.is_primary(&replacing.old));
     let was_asked = picture.outside.contains_key(&replacing.spare_address);

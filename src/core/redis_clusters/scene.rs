@@ -1,8 +1,8 @@
 //! Everything that a decision about one Redis Cluster goes by.
 
 use crate::core::model::{
-    Address, Age, ClusterPicture, ClusterWork, Mode, NodeAnswers, PictureNode, PlannedWork, RedisCluster, SlotWork,
-    Times, Timestamp,
+    Address, Age, ClusterNodeId, ClusterPicture, ClusterWork, Mode, NodeAnswers, PictureNode, PlannedWork,
+    RedisCluster, SlotWork, Times, Timestamp,
 };
 use crate::core::state::State;
 
@@ -33,6 +33,18 @@ impl<'a> ClusterScene<'a> {
     /// The answers of a spare, or of a former node.
     pub(super) fn outside(&self, address: Address) -> Option<&'a NodeAnswers> {
         self.picture.outside.get(&address)?.as_deref().ok()
+    }
+
+    /// The answers of a spare, before and after it has joined. Then it may get another address.
+    pub(super) fn newcomer(&self, id: &ClusterNodeId, address: Address) -> Option<&'a NodeAnswers> {
+        let joined = self.picture.nodes.get(id).and_then(PictureNode::answers);
+        joined.or_else(|| self.outside(address).filter(|answers| answers.view.id == *id))
+    }
+
+    /// Whether a spare knows other nodes, or they know it.
+    pub(super) fn has_met(&self, id: &ClusterNodeId, address: Address) -> bool {
+        let knows_others = |answers: &NodeAnswers| answers.view.has_handshake || !answers.view.others.is_empty();
+        self.picture.nodes.contains_key(id) || self.newcomer(id, address).is_some_and(knows_others)
     }
 
     /// Why keys do not move: that takes the word of every primary.
@@ -137,6 +149,12 @@ impl State {
         let is_paused = !matches!(self.header().planned_work.at(wall), PlannedWork::On | PlannedWork::Off);
         let paused = || is_paused.then(|| "planned work is paused: cfgserver changes resume".to_owned());
         self.only_observes(cluster).or_else(paused)
+    }
+
+    /// Whether orders that were planned on this record may still be given.
+    pub fn wants_orders(&self, cluster: &RedisCluster, wall: Timestamp) -> bool {
+        let known = self.redis_cluster(cluster.name.as_str());
+        known.is_some_and(|known| known.version == cluster.version) && self.forbids_orders(cluster, wall).is_none()
     }
 
     /// Why a Redis Cluster is left to others, whatever the switch for planned work says.

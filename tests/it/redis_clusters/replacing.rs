@@ -72,6 +72,31 @@ fn a_primary_that_runs_moves_before_it_is_replaced() {
 }
 
 #[test]
+fn a_node_that_was_reset_does_not_get_its_keys_back_from_its_files() {
+    for files in ["appendonly yes", "appendonly no"] {
+        let Some(lab) = Lab::open() else { return };
+        let program = Path::new("redis-server");
+        let mut shards = Shards::start(&lab, program, Shards::THREE, &[files]);
+        let (spare, node) = (Server::start(&lab, program, 4, &[]), watcher(&lab, &shards, ""));
+        shards.fill("key:", 100, 10);
+        let old = &mut shards.servers[1];
+        wait_until("the replica has keys", FAILOVER, || old.number(&["DBSIZE"]) > 0);
+        wait_until("they are saved", FAILOVER, || old.try_call(&["SAVE"]).is_ok());
+        old.call(&["CONFIG", "RESETSTAT"]);
+        let replace = ["redis-cluster", "replace", &old.name(), "--by", &spare.name(), "--yes"];
+        expect(&node, &replace, 0, "is replaced");
+        wait_until("its files are written", FAILOVER, || {
+            let command = if files.ends_with("yes") { "bgrewriteaof" } else { "save" };
+            old.says(&["INFO", "commandstats"], &format!("cmdstat_{command}:"))
+                && old.says(&["INFO"], "aof_rewrite_in_progress:0")
+        });
+        old.kill();
+        old.restart();
+        assert_eq!(old.number(&["DBSIZE"]), 0, "{files}");
+    }
+}
+
+#[test]
 fn a_primary_without_a_replica_is_never_replaced() {
     let Some(lab) = Lab::open() else { return };
     let program = Path::new("redis-server");

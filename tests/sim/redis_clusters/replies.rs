@@ -31,6 +31,7 @@ impl World {
         }
         match words.as_slice() {
             ["PING"] => Reply::Simple("PONG".into()),
+            ["SAVE" | "BGREWRITEAOF"] => Reply::Simple("OK".into()),
             ["INFO", ..] => Reply::bulk(self.info(at)),
             ["CLUSTER", "INFO"] => Reply::bulk(self.cluster_info(at)),
             ["CLUSTER", "NODES"] => Reply::bulk(self.cluster_nodes(at)),

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::core::conversations::standing::open_beside;
 use crate::core::conversations::{
-    ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, QuestionConnection, Request, give_way,
+    ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, QuestionConnection, Request,
 };
 use crate::core::detection::explained;
 use crate::core::model::{Address, GroupConfig, InstanceLogin, Term};
@@ -120,19 +121,10 @@ impl Calls<'_> {
         requests: &[Request],
     ) -> Result<Vec<Reply>, OrderError> {
         let kept = locked(&self.kept.orders).remove(&(address, term));
-        let opened = match kept.filter(|kept| kept.facts().run_id == *fence.process) {
-            Some(connection) => Ok(connection),
-            None => {
-                self.context
-                    .links()
-                    .open_beside(self.login(address), term, ASK_LIMIT)
-                    .await
-            }
+        let mut connection = match kept.filter(|kept| kept.facts().run_id == *fence.process) {
+            Some(connection) => connection,
+            None => open_beside(self.context, (self.login(address), term), ASK_LIMIT).await?,
         };
-        if let Err(OrderError::Replaced { others, generation }) = &opened {
-            give_way(self.context, others.clone(), *generation).await;
-        }
-        let mut connection = opened?;
         let replies = fence.send(connection.as_mut(), requests).await?;
         locked(&self.kept.orders).insert((address, term), connection);
         Ok(replies)

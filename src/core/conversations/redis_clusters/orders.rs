@@ -6,8 +6,8 @@ use bytes::Bytes;
 use tracing::{info, warn};
 
 use crate::core::conversations::drain::read_settings;
-use crate::core::conversations::standing::may_act_on;
-use crate::core::conversations::{ASK_LIMIT, Fence, LeaderContext, OrderError, Request, access, all, give_way};
+use crate::core::conversations::standing::{may_act_on, open_beside};
+use crate::core::conversations::{ASK_LIMIT, Fence, LeaderContext, OrderError, Request, access, all};
 use crate::core::model::{Address, Age, Facts, GroupConfig, InstanceLogin, Instant, PromotionKind, RedisCluster, Term};
 use crate::core::planned_work::{Admission, Joined};
 use crate::core::redis_clusters::{ClusterOrder, OrderKind};
@@ -94,7 +94,14 @@ impl Orders<'_> {
             // Without a configuration file the spare has its passwords until its next start.
             _ = self.send(order, &[request(["CONFIG", "REWRITE"])]).await;
         }
+        if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
+            self.empty_files(order).await;
+        }
         match self.send(order, &[words(&order.kind.words())]).await {
+            Ok(()) if order.kind == OrderKind::Reset => {
+                self.empty_files(order).await;
+                Ok(())
+            }
             // Redis 7.2 and later tell each other whom they have forgotten.
             Err(OrderError::Refused(why))
                 if matches!(order.kind, OrderKind::Forget(_)) && why.contains("Unknown node") =>
@@ -105,16 +112,24 @@ impl Orders<'_> {
         }
     }
 
+    /// `CLUSTER RESET` deletes the keys of a replica only in memory, whoever has ordered it. The next start would bring them back, in
+    /// slots of other nodes. A node that refuses this is used all the same: `close` lists such keys.
+    async fn empty_files(&self, order: &ClusterOrder) {
+        for kind in [OrderKind::SaveEmpty, OrderKind::RewriteEmpty] {
+            let words = Request::from_iter(kind.words().into_iter().map(Bytes::from));
+            if let Err(OrderError::Refused(error)) = self.send(&ClusterOrder { kind, ..order.clone() }, &[words]).await
+            {
+                warn!(target: "cfgserver::control", address = %order.address, error, "its files may still have former keys");
+            }
+        }
+    }
+
     async fn send(&self, order: &ClusterOrder, requests: &[Request]) -> Result<(), OrderError> {
         let context = self.context;
         let is_wanted = |state: &State, facts: &Facts| {
-            let known = state.redis_cluster(self.cluster.name.as_str());
-            let is_present = known.is_some_and(|known| known.version == self.cluster.version);
-            let is_fresh = context.now().since(self.planned_at) <= PICTURE_MS_MAX;
-            is_present
-                && is_fresh
+            context.now().since(self.planned_at) <= PICTURE_MS_MAX
                 && order.kind.fits(facts)
-                && state.forbids_orders(self.cluster, context.times().wall).is_none()
+                && state.wants_orders(self.cluster, context.times().wall)
         };
         let fence = Fence {
             context,
@@ -122,14 +137,8 @@ impl Orders<'_> {
             is_wanted: &is_wanted,
             limit: Fence::ORDER_LIMIT,
         };
-        let opened = context
-            .links()
-            .open_beside(self.login(order.address), self.term, ASK_LIMIT)
-            .await;
-        if let Err(OrderError::Replaced { others, generation }) = &opened {
-            give_way(context, others.clone(), *generation).await;
-        }
-        let sent = fence.configure(opened?.as_mut(), requests).await;
+        let mut connection = open_beside(context, (self.login(order.address), self.term), ASK_LIMIT).await?;
+        let sent = fence.configure(connection.as_mut(), requests).await;
         let was_held = matches!(sent, Err(OrderError::LeaseLost | OrderError::OtherProcess { .. }));
         self.was_sent.fetch_or(!was_held, Ordering::Relaxed);
         sent

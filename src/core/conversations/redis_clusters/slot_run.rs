@@ -29,6 +29,8 @@ pub(super) const JOB_MS: Age = 700;
 const ANSWERS_MS_MAX: Age = 2_000;
 /// Valkey waits for its replicas after each `CLUSTER SETSLOT`.
 const SET_LIMIT: Duration = Duration::from_secs(5);
+/// So many `CLUSTER SETSLOT` go in one write: each new owner of a slot is told to all nodes, and clients wait meanwhile.
+const SETS_AT_ONCE: usize = 64;
 
 pub(super) struct SlotRun<'a> {
     pub(super) calls: Calls<'a>,
@@ -127,10 +129,8 @@ impl<'a> SlotRun<'a> {
     pub(super) async fn order(&self, place: usize, requests: &[Request], limit: Duration) -> Result<Vec<Reply>, Stop> {
         let (context, (address, answers)) = (self.calls.context, self.primaries.nodes[place]);
         let is_wanted = |state: &State, _: &Facts| {
-            let known = state.redis_cluster(self.cluster.name.as_str());
-            known.is_some_and(|known| known.version == self.cluster.version)
-                && context.now().since(self.asked_at) <= ANSWERS_MS_MAX
-                && state.forbids_orders(&self.cluster, context.times().wall).is_none()
+            context.now().since(self.asked_at) <= ANSWERS_MS_MAX
+                && state.wants_orders(&self.cluster, context.times().wall)
         };
         let fence = Fence {
             context,
@@ -275,7 +275,10 @@ impl<'a> SlotRun<'a> {
             requests.entry(*node).or_default().push(request);
         }
         let sent = requests.iter().map(|(node, requests)| async move {
-            let replies = self.order(*node, requests, SET_LIMIT).await?;
+            let mut replies = Vec::new();
+            for some in requests.chunks(SETS_AT_ONCE) {
+                replies.extend(self.order(*node, some, SET_LIMIT).await?);
+            }
             // A node that gives its last slot away may become a replica.
             let is_fault = |why: &&str| !why.contains("SETSLOT only with");
             let fault = replies.iter().filter_map(refusal).find(is_fault);

@@ -89,11 +89,10 @@ pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
         None => 1,
         Some(_) => planned.slots.count() / planned.bytes.div_ceil(ATOMIC_BYTES_MAX).max(1),
     };
-    let way = giver.release.atomic_way();
     Next::job(SlotJob::Begin(SlotBatch {
         slots: there.first_ones(most.max(1)),
         route: Some(planned.route.clone()),
-        is_atomic: way.is_some() && way == taker.release.atomic_way(),
+        is_atomic: giver.release.atomic_way_with(&taker.release).is_some(),
         at: scene.times.log,
         source: Some(giver.run_id.clone()),
         ..SlotBatch::default()
@@ -261,12 +260,7 @@ fn watch_migration(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch
 
 fn start(scene: &ClusterScene<'_>, mut batch: SlotBatch, slots: Slots, [from, to]: [&PictureNode; 2]) -> Option<Next> {
     let (giver, taker) = (from.answers()?, to.answers()?);
-    let Some(way) = giver
-        .facts
-        .release
-        .atomic_way()
-        .filter(|way| Some(*way) == taker.facts.release.atomic_way())
-    else {
+    let Some(way) = giver.facts.release.atomic_way_with(&taker.facts.release) else {
         // A successor runs another release.
         return Some(Next::record(scene.work_with(|slots| slots.batch = None)));
     };

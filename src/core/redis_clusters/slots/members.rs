@@ -10,16 +10,6 @@ use crate::core::redis_clusters::{ClusterOrder, ClusterScene, Next, OrderKind, s
 /// So many nodes leave at a time: the record remembers a limited number of former ones.
 const LEAVE_AT_ONCE: usize = 8;
 
-pub(super) fn answers_of<'a>(scene: &ClusterScene<'a>, node: &JoiningNode) -> Option<&'a NodeAnswers> {
-    let joined = scene.picture.nodes.get(&node.id).and_then(PictureNode::answers);
-    joined.or_else(|| scene.outside(node.address).filter(|answers| answers.view.id == node.id))
-}
-
-fn has_met(scene: &ClusterScene<'_>, node: &JoiningNode) -> bool {
-    let knows_others = |answers: &NodeAnswers| answers.view.has_handshake || !answers.view.others.is_empty();
-    scene.picture.nodes.contains_key(&node.id) || answers_of(scene, node).is_some_and(knows_others)
-}
-
 /// The next orders for all nodes that join; [`Next::Rest`] when they are in their places.
 pub(super) fn join(scene: &ClusterScene<'_>, joining: &[JoiningNode]) -> Next {
     let (mut orders, mut waits) = (Vec::new(), Next::Rest);
@@ -35,11 +25,11 @@ pub(super) fn join(scene: &ClusterScene<'_>, joining: &[JoiningNode]) -> Next {
 
 fn join_one(scene: &ClusterScene<'_>, node: &JoiningNode) -> Next {
     let (picture, address) = (scene.picture, node.address);
-    let Some(own) = answers_of(scene, node) else {
+    let Some(own) = scene.newcomer(&node.id, node.address) else {
         return Next::Wait(format!("the new node {address} does not answer"));
     };
     let order = |kind| ClusterOrder::new(address, own, kind);
-    if !has_met(scene, node) {
+    if !scene.has_met(&node.id, node.address) {
         let first = picture
             .primaries()
             .find_map(|(.., node)| Some((node.address, node.answers()?)));
@@ -141,15 +131,15 @@ pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork, slots
         true => is_down(node),
         false if !picture.outside.contains_key(&node.address) => false,
         false => {
-            answers_of(scene, node).is_none()
-                || !has_met(scene, node) && spare_fault(scene, node.address, None).is_some()
+            scene.newcomer(&node.id, node.address).is_none()
+                || !scene.has_met(&node.id, node.address) && spare_fault(scene, node.address, None).is_some()
         }
     };
     if slots.ends.is_none() && !plan.joining.iter().any(has_failed) {
         return;
     }
     for node in std::mem::take(&mut plan.joining) {
-        if !has_shard(&node) && has_met(scene, &node) {
+        if !has_shard(&node) && scene.has_met(&node.id, node.address) {
             retire(work, &node.id, node.address);
         }
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use super::batches::{big_key_bytes, fault_of_move};
 use super::level::{AIM_PERCENT, Owners};
-use super::members::answers_of;
 use super::places::{self, Wanted};
 use crate::core::model::{
     Address, ClusterNodeId, ClusterPicture, Facts, Measure, Shard, ShardNumber, SlotGoal, SlotMove, SlotPlan,
@@ -162,7 +161,7 @@ impl<'a> Planner<'a> {
         }
         self.planned.plan.joining = places::choose(scene, &wanted)?;
         for node in self.planned.plan.joining.iter().filter(|node| node.copies.is_none()) {
-            let answers = answers_of(scene, node);
+            let answers = scene.newcomer(&node.id, node.address);
             self.sides.push(Side {
                 number: None,
                 id: node.id.clone(),
@@ -215,8 +214,8 @@ impl<'a> Planner<'a> {
     }
 
     fn is_atomic(&self) -> bool {
-        let ways = Vec::from_iter(self.sides.iter().map(|side| side.facts.release.atomic_way()));
-        ways.iter().all(|way| way.is_some() && *way == ways[0])
+        let with_first = |side: &Side<'_>| side.facts.release.atomic_way_with(&self.sides[0].facts.release);
+        self.sides.iter().all(|side| with_first(side).is_some())
     }
 
     /// Why a slot stays where it is.
@@ -322,8 +321,7 @@ impl<'a> Planner<'a> {
             };
             let fault = fault.filter(is_new);
             self.planned.refused.extend(fault);
-            let way = giver.facts.release.atomic_way();
-            let is_atomic = way.is_some() && way == taker.facts.release.atomic_way();
+            let is_atomic = giver.facts.release.atomic_way_with(&taker.facts.release).is_some();
             atomic += u64::from(is_atomic);
             ms += match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,
