@@ -56,6 +56,11 @@ impl Runs {
 }
 
 impl RingProxy {
+    /// The nodes that have saved it may be no majority any more.
+    pub(crate) fn meet_new_node(&mut self) {
+        (self.is_known, self.away_until, self.stuck_until) = (false, 0, 0);
+    }
+
     /// Where it sends a key, also while it restarts.
     pub(crate) fn sends(&self, key: usize) -> Option<Address> {
         self.runs.as_ref()?.address_of(key)

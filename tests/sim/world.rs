@@ -285,6 +285,9 @@ impl Simulation {
     pub(crate) fn join_node(&mut self) -> NodeId {
         let id = self.nodes.len() as NodeId + 1;
         self.nodes.push(Node::new(id));
+        for proxy in &mut self.clients.ring_proxies {
+            proxy.meet_new_node();
+        }
         self.core.net.nodes = id;
         self.core.net.waiting.insert(id);
         self.nodes[id as usize - 1].start(&mut self.core);

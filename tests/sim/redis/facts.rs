@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cfgserver::core::detection::parse_info;
-use cfgserver::core::model::Facts;
+use cfgserver::core::model::{Facts, Loaded};
 
 use super::{Fleet, Index, Replica};
 
@@ -83,11 +83,15 @@ impl Fleet {
         };
         let keys = if server.loading(now) { 0 } else { self.keys(who) };
         let uptime_s = now.saturating_sub(server.started_at) / 1_000;
+        let loaded = match facts.loaded {
+            Loaded::AtLeast(_) => Loaded::AtLeast(keys.saturating_sub(keys.abs_diff(server.loaded_keys))),
+            loaded => loaded,
+        };
         let mut offsets = self.copies(who).map(|(other, ..)| self.offset(other, now));
         let same = facts.primary_offset == offset
             && facts.replica_offset == replica_offset
             && facts.primary_link_down_ms == down_ms
-            && facts.keys == keys
+            && (facts.keys, facts.loaded) == (keys, loaded)
             && facts.uptime_s == uptime_s
             && facts.replicas.iter().all(|line| offsets.next() == Some(line.offset));
         if !same {
@@ -95,7 +99,7 @@ impl Fleet {
             facts.primary_offset = offset;
             facts.replica_offset = replica_offset;
             facts.primary_link_down_ms = down_ms;
-            facts.keys = keys;
+            (facts.keys, facts.loaded) = (keys, loaded);
             facts.uptime_s = uptime_s;
             for (line, (other, ..)) in facts.replicas.iter_mut().zip(self.copies(who)) {
                 line.offset = self.offset(other, now);
