@@ -71,7 +71,7 @@ pub(super) fn split(run: &mut Run) {
 
 /// The operator thinks better of it. Where the halves have parted already, it goes on.
 pub(super) fn cancel(run: &mut Run) {
-    let file = run.fleet.file.clone();
+    let before = run.fleet.file.pools[SPLIT_POOL].servers.clone();
     let Some((old, group)) = write_servers(run) else { return };
     run.fleet.write_file();
     let servers = |run: &Run| run.fleet.file.pools[SPLIT_POOL].servers.len();
@@ -94,8 +94,9 @@ pub(super) fn cancel(run: &mut Run) {
         return plan_and_apply(run, &["--overwrite"]);
     }
     if is_cancelled {
-        // The lines go out of the file again.
-        run.fleet.file = file;
+        // Its lines go out of the file again; what other steps have written meanwhile stays.
+        run.fleet.file.pools.entry(SPLIT_POOL.to_owned()).or_default().servers = before;
+        run.fleet.file.groups.remove(&group.name);
         let place = run.fleet.groups.iter().position(|one| one.name == old).unwrap_or(0);
         for mut member in group.members {
             member.stop();
