@@ -101,6 +101,7 @@ impl FormerConnections {
     pub(super) fn forget(&self) {
         lock(&self.0.formers).clear();
         lock(&self.0.must_restart).take_if(|stay| *stay != Stay::Reopened);
+        self.0.has_new.notify_one();
     }
 
     /// Closes connections of the proxy that listens at `listen`. Those to addresses where names lead now stay: a primary may be back where
@@ -126,10 +127,10 @@ impl Shared {
         let mut answering = Answering::new();
         loop {
             self.has_new.notified().await;
+            // In advance: it takes a look at every process of the host.
+            self.find(&mut proxy);
             while let Some(last) = self.last_change() {
-                if proxy.as_ref().is_none_or(Owner::has_ended) {
-                    proxy = Owner::of(&lock(&self.listen));
-                }
+                self.find(&mut proxy);
                 was_seen |= proxy.is_some();
                 match &proxy {
                     Some(proxy) => self.look(proxy, &mut answering, clock.now()).await,
@@ -143,6 +144,13 @@ impl Shared {
                 let pause = pause.map_or(CALL_LIMIT, |(_, pause)| *pause);
                 let _ = tokio::time::timeout(pause, self.has_new.notified()).await;
             }
+        }
+    }
+
+    fn find(&self, proxy: &mut Option<Owner>) {
+        if proxy.as_ref().is_none_or(Owner::has_ended) {
+            let listen = lock(&self.listen).clone();
+            *proxy = Owner::of(&listen);
         }
     }
 

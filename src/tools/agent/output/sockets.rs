@@ -175,8 +175,13 @@ impl Owner {
             Self::User(_) => None,
         };
         let process = process.as_deref().unwrap_or("self");
-        let tables =
-            ["tcp", "tcp6"].map(|table| fs::read_to_string(format!("/proc/{process}/net/{table}")).unwrap_or_default());
+        // The kernel takes 10 ms for a table, however few lines it has; and clients wait meanwhile.
+        let tables = BTreeSet::from_iter(
+            to.iter()
+                .map(|address| if address.ip.is_ipv4() { "tcp" } else { "tcp6" }),
+        );
+        let read = |table| fs::read_to_string(format!("/proc/{process}/net/{table}")).unwrap_or_default();
+        let tables = Vec::from_iter(tables.into_iter().map(read));
         let lines = tables.iter().flat_map(|table| table.lines().skip(1));
         let place = |connection: &Connection<'_>| {
             let address = Address::new(connection.other.ip(), connection.other.port()).ok();

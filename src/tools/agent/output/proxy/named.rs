@@ -112,16 +112,17 @@ impl NamedServers {
         self.former_places
             .extend(gone.map(|(name, address)| (name.clone(), *address)));
         self.former_places.retain(|name, _| !places.contains_key(name));
+        // Before the names lead there: connections to a primary that is back would count as opened again, and end all names.
+        let present = planned.servers().iter().filter_map(Server::primary).collect();
+        self.former
+            .close(Vec::new(), &present, planned.listen(), self.clock.now());
         if self.fault.is_none()
             && let Err(fault) = self.hosts.write(&meanings(places.iter().chain(&self.former_places)))
         {
             warn!(target: "cfgserver::agent", fault, "servers have addresses instead of names");
             self.fault = Some(fault);
         }
-        let present = planned.servers().iter().filter_map(Server::primary).collect();
         if self.fault.is_some() {
-            self.former
-                .close(Vec::new(), &present, planned.listen(), self.clock.now());
             self.servers.clear();
             self.other_ports.clear();
             return;
@@ -134,7 +135,6 @@ impl NamedServers {
             }
         }
         let formers = formers(left, &present, planned);
-        // Also without any: a new server may be at a former address.
         self.former.close(formers, &present, planned.listen(), self.clock.now());
         (self.places, self.servers) = (places, servers);
     }
