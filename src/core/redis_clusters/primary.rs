@@ -61,6 +61,35 @@ pub(super) fn against(
     id: &ClusterNodeId,
     purpose: Purpose,
 ) -> Option<String> {
+    unfit(scene, shard, id, purpose).or_else(|| late_gossip(scene, shard, id).map(str::to_owned))
+}
+
+/// What the nodes have yet to tell each other before a replica can be elected.
+fn late_gossip(scene: &ClusterScene<'_>, shard: ShardNumber, id: &ClusterNodeId) -> Option<&'static str> {
+    let picture = scene.picture;
+    let ((primary_id, primary), node) = (picture.primary(shard)?, picture.nodes.get(id)?);
+    // A voter that takes it for a primary, or for failed, does not answer its request.
+    let knows_it = |voter: &NodeAnswers| {
+        voter
+            .view
+            .line(id)
+            .is_some_and(|line| line.primary.as_ref() == Some(primary_id))
+    };
+    let mut voters = picture.primaries().filter_map(|(.., voter)| voter.answers());
+    if !voters.all(knows_it) || node.is_suspected {
+        return Some("is not known to all primaries as its replica yet");
+    }
+    let has_other_slots = node.answers()?.view.line(primary_id)?.slots != primary.slots;
+    has_other_slots.then_some("has not heard of the last slots that have moved")
+}
+
+/// What speaks against a replica that gossip does not cure in a moment. A move that is asked for waits for gossip.
+pub(super) fn unfit(
+    scene: &ClusterScene<'_>,
+    shard: ShardNumber,
+    id: &ClusterNodeId,
+    purpose: Purpose,
+) -> Option<String> {
     let picture = scene.picture;
     let (Some((primary_id, primary)), Some(node)) = (picture.primary(shard), picture.nodes.get(id)) else {
         return Some("is no node of the shard".to_owned());
@@ -72,14 +101,6 @@ pub(super) fn against(
     let Some(of_primary) = primary.facts().filter(|_| is_its && node.copies(primary)) else {
         return Some("is not in sync".to_owned());
     };
-    // A voter that takes it for a primary, or for failed, does not answer its request.
-    let mut views = picture.primaries().filter_map(|(.., voter)| voter.answers());
-    let is_known = views.all(|voter| {
-        voter
-            .view
-            .line(id)
-            .is_some_and(|line| line.primary.as_ref() == Some(primary_id))
-    });
     let behind = of_primary.primary_offset.saturating_sub(facts.replica_offset);
     let leaves = scene
         .cluster
@@ -93,14 +114,6 @@ pub(super) fn against(
         Some("is being replaced".to_owned())
     } else if behind > BEHIND_BYTES_MAX {
         Some(format!("is not in sync: it is {} behind", data_size(behind)))
-    } else if !is_known || node.is_suspected {
-        Some("is not known to all primaries as its replica yet".to_owned())
-    } else if answers
-        .view
-        .line(primary_id)
-        .is_some_and(|line| line.slots != primary.slots)
-    {
-        Some("has not heard of the last slots that have moved".to_owned())
     } else {
         lasting_fault(scene, shard, id, purpose)
     }

@@ -132,7 +132,7 @@ impl<'a> Check<'a> {
             return self.say(format!("{address} is the primary of shard {shard} already"));
         }
         self.refuse_if_busy();
-        let against = primary::against(scene, shard, id, Purpose::Stay);
+        let against = primary::unfit(scene, shard, id, Purpose::Stay);
         self.refuse(against.map(|why| format!("{address} {why}: it may go when that is over")));
         let from = scene
             .picture

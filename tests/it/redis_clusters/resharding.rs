@@ -215,6 +215,27 @@ fn a_resharding_by_redis_cli_is_waited_for() {
 }
 
 #[test]
+fn an_output_buffer_that_is_too_small_leaves_no_slot_open() {
+    for program in atomic_programs() {
+        let Some(lab) = Lab::open() else { return };
+        let (shards, keys) = uneven(&lab, &program, &[]);
+        let (node, writers) = (watcher(&lab, &shards, ""), Writers::everywhere(&shards));
+        // Its replica would be cut off too, and the work would wait for it.
+        shards.servers[1].call(&["CLUSTER", "REPLICATE", &shards.servers[2].id()]);
+        wait_until("it copies the other shard", FAILOVER, || {
+            shards.servers[1].copies(&shards.servers[2])
+        });
+        shards.servers[0].call(&["CONFIG", "SET", "repl-backlog-size", "16384"]);
+        shards.servers[0].call(&["CONFIG", "SET", "client-output-buffer-limit", "replica 1 1 0"]);
+        let (code, said) = run(&node, &RESHARD);
+        // The buffer fills only if enough is written while the slots are copied.
+        assert!(code == 0 || said.contains("did not move to"), "{said}");
+        assert_eq!(writers.lost(), 0);
+        shards.wait_closed(keys + LISTS);
+    }
+}
+
+#[test]
 fn an_atomic_migration_that_fails_is_given_up_with_the_words_of_the_server() {
     for program in atomic_programs() {
         let Some(lab) = Lab::open() else { return };

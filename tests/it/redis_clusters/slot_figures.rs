@@ -19,14 +19,11 @@ fn beside_redis_cli() {
         let keys = || second.number(&["DBSIZE"]);
         let (before, began) = (keys(), now());
         writers.longest();
-        expect(&node, &[&RESHARD[..], &["--no-wait"]].concat(), 0, "");
-        let planned = now();
-        expect(&node, &["changes", "--watch"], 0, "");
+        expect(&node, &RESHARD, 0, "the slots have moved");
         let (moved, longest, errors) = (keys() - before, writers.longest(), writers.errors());
         println!(
-            "cfgserver: {moved} keys in {:.2?} after {:.2?} for plans, longest write {longest:.0?}, {errors} errors; keys {:?}",
-            now() - planned,
-            planned - began,
+            "cfgserver: {moved} keys in {:.2?} with its plans, longest write {longest:.0?}, {errors} errors; keys {:?}",
+            now() - began,
             shards.keys()
         );
         // It takes the lowest slots, which are those that have come.
