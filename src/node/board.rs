@@ -10,6 +10,7 @@
 //! script_runner: its queue       | scripts   | server
 //! server: proxies, their agents  | proxies   | proxies, which sends them to the leader
 //! server: what it finds wrong    | complaints| status
+//! server: samples, the last map  | loads, map| server
 //! leader: on every node          | redis_clusters | server, witness
 //! leader: all proxies, settings  | registry, | server, for metrics
 //!                                | redis_settings
@@ -42,6 +43,7 @@ use crate::core::rollout::{KnownSettings, RolloutView, SettingsReport, wanted};
 use crate::core::runtime_settings::{RuntimeSetting, RuntimeSettings};
 use crate::core::scripts::Pending;
 use crate::core::state::State;
+use crate::core::status::{KnownMap, Loads};
 use crate::core::view::{self, Knowledge, LeaderView, SwitchCounts};
 use crate::node::LostWritesFolder;
 use crate::platform::{lock, runtime, watch};
@@ -91,6 +93,8 @@ pub struct Board {
     /// The pictures of Redis Clusters.
     pub redis_clusters: Mutex<KnownClusters>,
     switch_counts: Mutex<SwitchCounts>,
+    loads: Mutex<Loads>,
+    map: Mutex<KnownMap>,
     revision: watch::Sender<Revision>,
     // One map: a map per group would be mostly empty space, ten thousand times.
     sightings: Mutex<BTreeMap<(GroupId, Address), Sighting>>,
@@ -118,6 +122,8 @@ impl Board {
             redis_settings: Mutex::default(),
             redis_clusters: Mutex::default(),
             switch_counts: Mutex::default(),
+            loads: Mutex::default(),
+            map: Mutex::default(),
             revision: watch::Sender::new(0),
             sightings: Mutex::default(),
             receptions: Mutex::default(),
@@ -329,6 +335,14 @@ impl Knowledge for Board {
 
     fn switch_counts(&self, with: &mut dyn FnMut(&mut SwitchCounts)) {
         with(&mut lock(&self.switch_counts));
+    }
+
+    fn loads(&self, with: &mut dyn FnMut(&mut Loads)) {
+        with(&mut lock(&self.loads));
+    }
+
+    fn map(&self, with: &mut dyn FnMut(&mut KnownMap, u64)) {
+        with(&mut lock(&self.map), self.lists.verdicts());
     }
 
     fn proxies(&self, now: Instant) -> Vec<SeenProxy> {

@@ -1,15 +1,12 @@
 //! Finds the installed client libraries, and builds the command of each program.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::world::{has_program, skip};
+use crate::world::{Folders, has_program};
 
-/// The folders that `scripts/lib/clients` has installed, by name.
-pub(crate) struct Installed {
-    folders: BTreeMap<String, PathBuf>,
-}
+/// The clients that `scripts/lib/clients` has installed.
+pub(crate) struct Installed(Folders);
 
 /// A file of `tests/clients/programs`.
 pub(crate) fn program(name: &str) -> PathBuf {
@@ -21,19 +18,7 @@ pub(crate) fn program(name: &str) -> PathBuf {
 impl Installed {
     /// Finds the installed clients. Installs nothing.
     pub(crate) fn find() -> Self {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/lib/clients");
-        let output = Command::new(script)
-            .arg("--find")
-            .output()
-            .expect("scripts/lib/clients runs");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let pair = |line: &str| {
-            line.split_once(' ')
-                .map(|(name, folder)| (name.to_owned(), folder.into()))
-        };
-        Self {
-            folders: text.lines().filter_map(pair).collect(),
-        }
+        Self(Folders::find())
     }
 
     /// The command of a client program, without arguments. Prints what is missing and returns `None` if it is not installed.
@@ -41,7 +26,7 @@ impl Installed {
         match client {
             "redis-py" | "redis-py-asyncio" => self.python(&format!("{client}.py")),
             "ioredis" | "node-redis" => self.node(&format!("{client}.cjs")),
-            "redis-rs" => Some(Command::new(self.folder("redis-rs")?.join("redis-rs-client"))),
+            "redis-rs" => Some(Command::new(self.0.get("redis-rs")?.join("redis-rs-client"))),
             "redis-cli" => has_program("redis-cli").then(|| Command::new(program("redis-cli.sh"))),
             other => panic!("no client is named {other}"),
         }
@@ -49,7 +34,7 @@ impl Installed {
 
     /// A program for Python, with redis-py.
     pub(crate) fn python(&self, name: &str) -> Option<Command> {
-        let folder = has_program("python3").then(|| self.folder("python"))??;
+        let folder = has_program("python3").then(|| self.0.get("python"))??;
         let mut command = Command::new("python3");
         command.arg(program(name)).env("PYTHONPATH", folder);
         // Python would write its cache into the source folder otherwise.
@@ -59,7 +44,7 @@ impl Installed {
 
     /// `ansible-playbook`.
     pub(crate) fn ansible(&self) -> Option<Command> {
-        let folder = has_program("python3").then(|| self.folder("python"))??;
+        let folder = has_program("python3").then(|| self.0.get("python"))??;
         let mut command = Command::new("python3");
         command
             .arg(folder.join("bin/ansible-playbook"))
@@ -69,19 +54,9 @@ impl Installed {
     }
 
     fn node(&self, name: &str) -> Option<Command> {
-        let folder = has_program("node").then(|| self.folder("node"))??;
+        let folder = has_program("node").then(|| self.0.get("node"))??;
         let mut command = Command::new("node");
         command.arg(program(name)).env("NODE_PATH", folder.join("node_modules"));
         Some(command)
-    }
-
-    fn folder(&self, name: &str) -> Option<&Path> {
-        let found = self.folders.get(name).map(PathBuf::as_path);
-        if found.is_none() {
-            skip(&format!(
-                "the clients for {name} are not installed (scripts/lib/clients)"
-            ));
-        }
-        found
     }
 }

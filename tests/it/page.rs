@@ -1,6 +1,8 @@
 //! The page for browsers: real nodes and real Redis, read in a real Chromium.
 
 mod browser;
+mod figures;
+mod map;
 
 use browser::Browser;
 
@@ -44,6 +46,7 @@ fn the_page_shows_a_failover_a_drain_and_a_cluster_without_leader() {
     primary.kill();
     browser.wait_for_all(&["DEGRADED: ", "cannot fail over", "within "]);
     assert_first_screen(&browser);
+    map::commands_work(&browser);
     browser.follow(HOSTILE);
     let switch = format!("{from} → {to}");
     browser.wait_for_all(&[HOSTILE, &switch, ": clients get ", "down for ", "one copy"]);

@@ -114,7 +114,8 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
     let pages = fs::read_dir(folder.join("docs"))
         .unwrap()
-        .map(|page| page.unwrap().path());
+        .map(|page| page.unwrap().path())
+        .filter(|page| page.extension().is_some_and(|ending| ending == "md"));
     let pages: Vec<_> = pages.chain([folder.join("README.md")]).collect();
     let mut links = 0;
     for page in &pages {
@@ -127,7 +128,7 @@ fn every_link_of_the_manual_leads_to_a_page_and_a_heading() {
             } else {
                 page.parent().unwrap().join(file)
             };
-            let there = fs::read_to_string(&file);
+            let there = fs::read(&file).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
             let there = there.unwrap_or_else(|fault| panic!("{}: {target}: {fault}", page.display()));
             let is_found = heading.is_empty() || headings(&there).iter().any(|known| known == heading);
             assert!(is_found, "{}: no heading for {target}", page.display());

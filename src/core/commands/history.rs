@@ -24,6 +24,9 @@ struct Asked {
     object: Option<String>,
     count: usize,
     before: Revision,
+    after: Revision,
+    /// Unix time in milliseconds.
+    since: Timestamp,
     /// Every name, instead of a number of objects.
     full: bool,
     json: bool,
@@ -44,7 +47,7 @@ struct Dated<'a> {
     what: &'a Happened,
 }
 
-/// `CFG HISTORY [object] [COUNT n] [BEFORE revision] [FULL] [JSON]`
+/// `CFG HISTORY [object] [COUNT n] [BEFORE revision] [AFTER revision] [SINCE ms] [FULL] [JSON]`
 pub(super) fn history(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(match parse(&args[2..]) {
         Some(asked) => answer(&view.state, view.times.wall, &asked),
@@ -57,20 +60,26 @@ fn parse(words: &[Bytes]) -> Option<Asked> {
         object: None,
         count: COUNT,
         before: Revision::MAX,
+        after: 0,
+        since: Timestamp(0),
         full: false,
         json: false,
     };
     let number = |word: Option<&Bytes>| std::str::from_utf8(word?).ok()?.parse::<u64>().ok();
+    // Without a number, these two are names, as they were before they were options.
+    let is_bound = matches!(words, [word, next, ..] if BOUNDS.iter().any(|bound| word.eq_ignore_ascii_case(bound)) && number(Some(next)).is_some());
     let mut words = words.iter().peekable();
     // A first word that is no option is the object.
     let is_option = |word: &&Bytes| OPTIONS.iter().any(|option| word.eq_ignore_ascii_case(option));
-    if let Some(word) = words.next_if(|word| !is_option(word)) {
+    if let Some(word) = words.next_if(|word| !is_option(word) && !is_bound) {
         asked.object = Some(String::from_utf8_lossy(word).into_owned());
     }
     while let Some(word) = words.next() {
         match word.to_ascii_lowercase().as_slice() {
             b"count" => asked.count = usize::try_from(number(words.next())?).ok()?.min(COUNT_MAX),
             b"before" => asked.before = number(words.next())?,
+            b"after" => asked.after = number(words.next())?,
+            b"since" => asked.since = Timestamp(number(words.next())?),
             b"full" => asked.full = true,
             b"json" => asked.json = true,
             _ => return None,
@@ -80,12 +89,14 @@ fn parse(words: &[Bytes]) -> Option<Asked> {
 }
 
 const OPTIONS: [&[u8]; 4] = [b"count", b"before", b"full", b"json"];
+const BOUNDS: [&[u8]; 2] = [b"after", b"since"];
 
 fn answer(state: &State, wall: Timestamp, asked: &Asked) -> Reply {
     if state.header().level < HISTORY_LEVEL {
         return Reply::error(errors::NO_HISTORY);
     }
     let records = state.history().before(asked.before);
+    let records = records.take_while(|(revision, record)| *revision > asked.after && record.at >= asked.since);
     let found = records.filter_map(|(revision, record)| match &asked.object {
         Some(object) => Some((revision, Arc::new(about(record, object)?))),
         None => Some((revision, record.clone())),

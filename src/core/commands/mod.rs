@@ -63,4 +63,5 @@ pub use effect::{Effect, Held, Local, RANDOM_BYTES, Render, RenderRandom, Survey
 pub use metrics::prepare_metrics;
 pub use session::Session;
 pub use spec::{Changes, ChannelArguments, Spec, is_replicated};
+pub use status::sample_load;
 pub use table::table;

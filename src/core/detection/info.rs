@@ -12,8 +12,8 @@
 use std::sync::Arc;
 
 use crate::core::model::{
-    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, Role, RunId,
-    ServerRelease,
+    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
+    RunId, ServerRelease,
 };
 use crate::core::resp::info_fields;
 use crate::core::text::shortened;
@@ -76,6 +76,7 @@ struct Fields {
     keys_loaded: Option<u64>,
     keys_expired: u64,
     clients: u64,
+    requests: RequestCounts,
     uptime_s: Option<u64>,
     memory: MemorySizes,
     snapshot_failed: bool,
@@ -136,6 +137,8 @@ impl Fields {
             "rdb_last_load_keys_loaded" => self.keys_loaded = value.parse().ok(),
             "rdb_last_load_keys_expired" => self.keys_expired = number(value),
             "connected_clients" => self.clients = number(value),
+            "total_commands_processed" => self.requests.total = number(value),
+            "instantaneous_ops_per_sec" => self.requests.per_second = number(value),
             "uptime_in_seconds" => self.uptime_s = value.parse().ok(),
             "used_memory" => self.memory.used = number(value),
             "maxmemory" => self.memory.limit = number(value),
@@ -227,6 +230,7 @@ impl Fields {
             volatile_keys: self.volatile_keys,
             loaded,
             clients: self.clients,
+            requests: self.requests,
             uptime_s: self.uptime_s.unwrap_or_default(),
             memory: self.memory,
             snapshot_failed: self.snapshot_failed,

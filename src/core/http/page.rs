@@ -6,19 +6,21 @@ use bytes::Bytes;
 use super::{Format, HttpResponse};
 
 const PAGE: &str = include_str!("page/index.html");
-const FILES: [(&str, Format, &str); 7] = [
-    ("style.css", Format::Style, include_str!("page/style.css")),
-    ("main.js", Format::Script, include_str!("page/main.js")),
-    ("elements.js", Format::Script, include_str!("page/elements.js")),
-    ("fleet.js", Format::Script, include_str!("page/fleet.js")),
-    ("details.js", Format::Script, include_str!("page/details.js")),
-    (
-        "redis_clusters.js",
-        Format::Script,
-        include_str!("page/redis_clusters.js"),
-    ),
-    ("words.js", Format::Script, include_str!("page/words.js")),
-];
+
+macro_rules! files {
+    ($($format:ident $name:literal)*) => {
+        &[$(($name, Format::$format, include_str!(concat!("page/", $name)))),*]
+    };
+}
+
+const FILES: &[(&str, Format, &str)] = files! {
+    Style "style.css" Style "console.css" Style "map.css"
+    Script "advice.js" Script "details.js" Script "elements.js" Script "findings.js" Script "fleet.js"
+    Script "headline.js" Script "history.js" Script "load.js" Script "main.js" Script "map.js"
+    Script "map_cells.js" Script "map_input.js" Script "map_layout.js" Script "map_lines.js" Script "map_model.js"
+    Script "node.js" Script "panel.js" Script "redis_clusters.js" Script "strip.js" Script "urgent.js"
+    Script "words.js"
+};
 
 /// Nothing from elsewhere, nothing within the page itself, and the page in no frame. `Vary`: other clients get a list of paths.
 pub(super) const HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \

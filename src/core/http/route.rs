@@ -57,12 +57,14 @@ impl NodePage {
 /ready                200 while the node answers lookups
 /leader               200 on the leader
 /metrics              for Prometheus
-/v1/status            what needs attention, with pools, zones, hosts, proxies and nodes
+/v1/status            what needs attention, with pools, zones, hosts, proxies and nodes; ?rows=N of each list
 /v1/status/GROUP      all about one group, or one Redis Cluster
 /v1/find/TEXT         groups with this in their name, or in the address of an instance
 /v1/hosts/HOST        the groups and instances of a host
 /v1/pools/POOL        the groups of a pool
-/v1/history           changes and failovers; ?count=N, ?before=REVISION
+/v1/map               every instance in its place, and what moves; ?since=PICTURE
+/v1/load              requests, clients and memory, for an hour; ?group=, ?pool=, ?host=, ?zone=, ?region=
+/v1/history           changes and failovers; ?count=N, ?before=REVISION, ?after=REVISION, ?since=MS
 /v1/history/OBJECT    the same of a group, pool, user or node
 /v1/changes           planned work that is left to do
 /v1/changes/GROUP     the same of one group
@@ -96,7 +98,10 @@ impl Route {
             [b"manual", b"trouble"] => return Ok(Self::Node(NodePage::Trouble)),
             [b"metrics"] => return Ok(Self::Ask(request(&[b"CFG", b"METRICS"]), Format::Metrics)),
             [b"page", version, name] => return HttpResponse::page_file(version, name).map(Self::File),
-            [b"v1", b"status"] => return Ok(Self::AskAll(request(&[b"CFG", b"STATUS"]), Whole::Fleet)),
+            [b"v1", b"status"] => return status(query),
+            [b"v1", b"map"] => vec![b"CFG", b"STATUS", b"MAP", b""],
+            [b"v1", b"map", picture] => vec![b"CFG", b"STATUS", b"MAP", picture],
+            [b"v1", b"load"] => return load(query),
             [b"v1", b"status", group] => {
                 return Ok(Self::AskAll(request(&[b"CFG", b"STATUS", group]), Whole::Group));
             }
@@ -132,9 +137,14 @@ fn name_in(query: &str, kind: &[u8]) -> Result<Option<Bytes>, HttpResponse> {
         b"find" => "text",
         b"hosts" | b"drain" => "host",
         b"pools" => "pool",
+        b"map" => "since",
         b"history" => "object",
         _ => return Ok(None),
     };
+    value_in(query, option)
+}
+
+fn value_in(query: &str, option: &str) -> Result<Option<Bytes>, HttpResponse> {
     let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
     pairs
         .find(|(name, _)| *name == option)
@@ -142,21 +152,53 @@ fn name_in(query: &str, kind: &[u8]) -> Result<Option<Bytes>, HttpResponse> {
         .transpose()
 }
 
+fn status(query: &str) -> Result<Route, HttpResponse> {
+    let Some(rows) = value_in(query, "rows")? else {
+        return Ok(Route::AskAll(request(&[b"CFG", b"STATUS"]), Whole::Fleet));
+    };
+    let number = std::str::from_utf8(&rows).ok().and_then(|rows| rows.parse().ok());
+    let number = number.ok_or_else(|| HttpResponse::bad_request("rows must be a number".to_owned()))?;
+    Ok(Route::AskAll(
+        request(&[b"CFG", b"STATUS", b"ROWS", &rows]),
+        Whole::FirstRows(number),
+    ))
+}
+
+fn load(query: &str) -> Result<Route, HttpResponse> {
+    let ask = |of: &[&[u8]]| {
+        Ok(Route::Ask(
+            request(&[&[b"CFG".as_slice(), b"STATUS", b"LOAD"], of].concat()),
+            Format::Json,
+        ))
+    };
+    for kind in ["group", "pool", "host", "zone", "region"] {
+        if let Some(name) = value_in(query, kind)? {
+            return ask(&[kind.as_bytes(), &name]);
+        }
+    }
+    match query.is_empty() {
+        true => ask(&[b"FLEET"]),
+        false => Err(HttpResponse::bad_request(
+            "the query may have group=, pool=, host=, zone= or region=".to_owned(),
+        )),
+    }
+}
+
 fn request(words: &[&[u8]]) -> Request {
     Request(words.iter().map(|word| Bytes::copy_from_slice(word)).collect())
 }
 
-/// The options for `count=N` and `before=REVISION`.
+/// The options for `count=N`, `before=REVISION`, `after=REVISION` and `since=MS`.
 fn range(query: &str) -> Result<Vec<&[u8]>, HttpResponse> {
     let mut options: Vec<&[u8]> = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {
-            Some((name @ ("count" | "before"), value)) if value.parse::<u64>().is_ok() => {
+            Some((name @ ("count" | "before" | "after" | "since"), value)) if value.parse::<u64>().is_ok() => {
                 options.extend([name.as_bytes(), value.as_bytes()]);
             }
             Some(("object", _)) => {}
             _ => {
-                let text = "the query may have count=N and before=REVISION".to_owned();
+                let text = "the query may have count=N, before=REVISION, after=REVISION and since=MS".to_owned();
                 return Err(HttpResponse::bad_request(text));
             }
         }

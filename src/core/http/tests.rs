@@ -43,6 +43,11 @@ fn a_path_is_a_request_of_a_client() {
         ("/v1/find?text=a%2Fb", "CFG STATUS FIND a/b"),
         ("/v1/hosts?host=::1", "CFG STATUS HOST ::1"),
         ("/v1/history?object=..&count=2", "CFG HISTORY .. count 2 JSON"),
+        ("/v1/history?since=9&after=7", "CFG HISTORY since 9 after 7 JSON"),
+        ("/v1/map", "CFG STATUS MAP "),
+        ("/v1/map?since=1-a-7", "CFG STATUS MAP 1-a-7"),
+        ("/v1/load", "CFG STATUS LOAD FLEET"),
+        ("/v1/load?zone=a%20b", "CFG STATUS LOAD zone a b"),
         ("/v1/groups/no-pool", "CFG STATUS ONLY no-pool"),
     ] {
         let Ok(Route::Ask(request, _)) = Route::of(target) else {
@@ -52,6 +57,7 @@ fn a_path_is_a_request_of_a_client() {
     }
     for (target, words, expected) in [
         ("/v1/status", "CFG STATUS", Whole::Fleet),
+        ("/v1/status?rows=3", "CFG STATUS ROWS 3", Whole::FirstRows(3)),
         ("/v1/status/a%20b", "CFG STATUS a b", Whole::Group),
         // Browsers and proxies take dots in a path for folders.
         ("/v1/status?group=..", "CFG STATUS ..", Whole::Group),
@@ -62,6 +68,9 @@ fn a_path_is_a_request_of_a_client() {
             panic!("{target}");
         };
         assert_eq!((request.0.join(&b' '), whole), (words.into(), expected), "{target}");
+    }
+    for target in ["/v1/load?colour=red", "/v1/status?rows=all"] {
+        assert!(Route::of(target).is_err(), "{target}");
     }
     for target in ["", "*", "/live/", "/v2/status", "/v1/history/a/b", "/%zz", "/%"] {
         assert!(Route::of(target).is_err(), "{target}");
@@ -94,7 +103,7 @@ fn browsers_get_a_page_whose_files_are_of_one_version() {
     }
     let body = String::from_utf8(page.into_body().to_vec()).unwrap();
     let paths: Vec<&str> = body.split('"').filter(|text| text.starts_with("page/")).collect();
-    assert_eq!(paths.len(), 2, "{body}");
+    assert_eq!(paths.len(), 4, "{body}");
     for path in paths {
         let Ok(Route::File(file)) = Route::of(&format!("/{path}")) else {
             panic!("{path}");
@@ -227,6 +236,25 @@ fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
         assert!(
             page.contains(&format!("<tr id=\"{kind}\">")),
             "docs/trouble.md lacks {kind}"
+        );
+    }
+}
+
+/// The page shows a command beside each problem, and has one for kinds that it does not know.
+#[test]
+fn the_page_has_advice_for_the_problems_of_the_manual() {
+    let (manual, advice) = (include_str!("../../../docs/trouble.md"), include_str!("page/advice.js"));
+    let problems = manual.split("## What status and alerts say").nth(1).unwrap();
+    let rows = problems.split("without a mark").next().unwrap().lines();
+    let kinds = Vec::from_iter(rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()));
+    assert!(kinds.len() > 30);
+    // Without a leader the band says what to do.
+    for kind in kinds.into_iter().filter(|kind| *kind != "no-leader") {
+        assert!(
+            [format!("'{kind}': "), format!("  {kind}: ")]
+                .iter()
+                .any(|key| advice.contains(key)),
+            "{kind}"
         );
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! history  -> switches     counted from one reading to the next: records of the history are removed, counters must not fall
-//! state, sightings -> fleet, groups
+//! state, sightings -> fleet, groups, load
 //! status, counters -> node
 //! ```
 //!
@@ -12,6 +12,7 @@
 mod exposition;
 mod fleet;
 mod groups;
+mod load;
 mod node;
 mod switches;
 
@@ -48,5 +49,7 @@ fn of_fleet(view: &View<'_>, sources: &Sources<'_>) -> String {
     let mut survey = Survey::new(sources);
     fleet::write(&mut text, view, sources, &mut survey);
     groups::write(&mut text, &survey.health);
+    view.knowledge
+        .loads(&mut |loads| load::write(&mut text, &view.state, loads));
     text.into_string()
 }

@@ -90,7 +90,8 @@ pub use redis_cluster::{
 pub use region::{FailoverRegion, ReplicasListed, Takeover};
 pub use server_release::{AtomicWay, ServerRelease};
 pub use sighting::{
-    Copied, Facts, LinkState, Loaded, MemorySizes, NamedReplica, ReplicaLine, Role, Sighting, Verdict, VoteKey,
+    Copied, Facts, LinkState, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting, Verdict,
+    VoteKey,
 };
 pub use sightings::{Sightings, Work, sightings_of};
 pub use slot_sizes::{NotableSlots, SlotSize, SlotSizes};

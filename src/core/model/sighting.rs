@@ -112,6 +112,7 @@ pub struct Facts {
     pub loaded: Loaded,
     /// `connected_clients`.
     pub clients: u64,
+    pub requests: RequestCounts,
     /// `uptime_in_seconds`.
     pub uptime_s: u64,
     /// The memory of the instance and its host.
@@ -142,6 +143,15 @@ pub enum Loaded {
     Snapshot(u64),
     /// At least so many: all others may be newer (`rdb_changes_since_last_save`).
     AtLeast(u64),
+}
+
+/// How many requests an instance has served.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestCounts {
+    /// `total_commands_processed`.
+    pub total: u64,
+    /// `instantaneous_ops_per_sec`.
+    pub per_second: u64,
 }
 
 /// What INFO reports about memory, in bytes. 0 stands for unknown.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::core::model::{
     Address, Copied, Facts, Group, GroupConfig, GroupId, GroupName, GroupOwn, Instant, Lineage, LinkState, Loaded,
-    Member, MemorySizes, Monitored, Role, RunId, ServerRelease, Sighting, Verdict,
+    Member, MemorySizes, Monitored, RequestCounts, Role, RunId, ServerRelease, Sighting, Verdict,
 };
 
 /// A primary and its replicas.
@@ -127,5 +127,6 @@ pub(in crate::core) fn facts(run_id: &str, role: Role) -> Facts {
         replicas: Vec::new(),
         named_replicas: Vec::new(),
         silent_replicas: Vec::new(),
+        requests: RequestCounts::default(),
     }
 }

@@ -131,7 +131,7 @@ fn answers(node: u8) -> NodeAnswers {
 }
 
 impl Bench {
-    fn new() -> Self {
+    pub(in crate::core) fn new() -> Self {
         let mut bench = Self {
             state: State::default(),
             picture: ClusterPicture::default(),

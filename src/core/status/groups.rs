@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::group::instance_rows;
 use super::judge::judge;
-use super::{GroupHealth, GroupRow, InstanceRow, Source, Sources};
+use super::{GroupHealth, GroupRow, InstanceRow, Load, Loads, Source, Sources};
 use crate::core::model::Group;
-use crate::core::pools::PoolName;
+use crate::core::pools::{Pool, PoolName};
+use crate::core::state::State;
 
 /// How many groups a list has.
 const ROWS_MAX: usize = 2_000;
@@ -56,6 +57,12 @@ pub struct GroupList {
     pub groups: Vec<ListedGroup>,
     /// How many more there are.
     pub left_out: u64,
+    /// The load of the pool, once it is measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
+    /// The server of the pool that is much fuller than the others, in words.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub uneven: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +76,9 @@ pub struct ListedGroup {
     /// Its instances on the host.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub instances: Vec<InstanceRow>,
+    /// The load of its primary, in the list of a pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
 }
 
 impl GroupList {
@@ -88,7 +98,19 @@ impl GroupList {
             source: sources.source(),
             groups: rows,
             left_out,
+            ..Self::default()
         }
+    }
+
+    /// Adds the load to the list of a pool.
+    pub fn add_load(&mut self, state: &State, pool: &Pool, loads: &Loads) {
+        for listed in &mut self.groups {
+            let group = state.group_named(&listed.row.name);
+            listed.load = group.and_then(|group| loads.of_group(group));
+        }
+        let is_measured = self.groups.iter().any(|listed| listed.load.is_some());
+        self.load = is_measured.then(|| loads.of_pool(state, pool));
+        self.uneven = loads.uneven(state, pool);
     }
 }
 
@@ -126,6 +148,7 @@ fn listed(sources: &Sources<'_>, group: &Group, shared: &Shared) -> Option<Liste
         row: GroupRow::new(sources.state, group, condition),
         servers,
         instances,
+        load: None,
     })
 }
 

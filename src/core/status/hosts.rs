@@ -161,6 +161,13 @@ impl Host {
         self.installed = self.installed.max(other.installed);
     }
 
+    /// The memory of an instance that is up.
+    pub(super) fn running(memory: MemorySizes) -> Self {
+        let mut part = Self::default();
+        part.add_running(false, Some(memory));
+        part
+    }
+
     /// The part of one instance.
     fn of(sighting: Option<&Sighting>, is_primary: bool) -> Self {
         let mut part = Self {

@@ -11,6 +11,8 @@
 //!                     survey         the picture: pools, zones, hosts, nodes
 //!                     group, groups  one group with its instances; groups of a host, a pool, or a search
 //!                     redis_clusters one Redis Cluster with its nodes, and all of them in the picture
+//!                     load           requests, clients and memory, for an hour
+//!                     map            every instance in its place, for the web page
 //! ```
 //!
 //! Every node makes it from what it has applied and sees itself, also without a leader; [`Source`] says how old that is.
@@ -26,6 +28,8 @@ mod groups;
 mod hosts;
 mod judge;
 mod keepers;
+mod load;
+mod map;
 mod nodes;
 mod places;
 mod proxies;
@@ -54,6 +58,8 @@ pub use gathered::InstanceCounts;
 pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, ServerRow};
 pub use groups::{GroupList, ListedGroup, Only, Shared};
 pub use keepers::KEEPER;
+pub use load::{Load, LoadOf, LoadReport, Loads};
+pub use map::KnownMap;
 pub use proxies::{ProxyPool, ProxyRow};
 pub use redis_clusters::{ClusterNodeRow, RedisClusterRow, RedisClusterStatus, SlotChange, SpareRow};
 pub use self_check::{ClientLoad, SelfCheck};
@@ -96,4 +102,10 @@ impl Sources<'_> {
 /// Since when an instance is down. One that refuses the login of this node answers, and may well serve others.
 fn down_since(sighting: &Sighting) -> Option<Instant> {
     sighting.last_sign().filter(|_| !sighting.locked)
+}
+
+/// How much there is to look at: the groups, and one for every two nodes of Redis Clusters.
+fn fleet_size(state: &State) -> u64 {
+    let nodes: usize = state.redis_clusters().map(|cluster| cluster.nodes.len()).sum();
+    (state.group_count() + nodes / 2) as u64
 }

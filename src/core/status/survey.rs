@@ -40,8 +40,16 @@ impl FleetStatus {
     pub fn new(sources: &Sources<'_>) -> Self {
         let Survey { mut status, hosts, .. } = Survey::new(sources);
         status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
-        status.left_out.hosts = shorten(&mut status.hosts);
+        status.shorten(ROWS_MAX);
         status
+    }
+
+    /// Keeps the first rows of the lists that grow with the fleet.
+    pub fn shorten(&mut self, rows: usize) {
+        self.left_out.hosts += shorten(&mut self.hosts, rows);
+        self.left_out.pools += shorten(&mut self.pools, rows);
+        self.left_out.attention += shorten(&mut self.attention, rows);
+        self.left_out.one_place += shorten(&mut self.one_place, rows);
     }
 
     /// Adds what only the leader knows.
@@ -136,12 +144,7 @@ impl<'a> Survey<'a> {
             since_apply: since_apply(sources),
             source,
         };
-        status.left_out = LeftOut {
-            pools: shorten(&mut status.pools),
-            hosts: 0,
-            attention: shorten(&mut status.attention),
-            one_place: shorten(&mut status.one_place),
-        };
+        status.shorten(ROWS_MAX);
         Self {
             status,
             health,
@@ -164,9 +167,9 @@ fn changing(state: &State) -> u64 {
 }
 
 /// Keeps the first rows; returns how many are left out.
-fn shorten<T>(rows: &mut Vec<T>) -> u64 {
-    let left_out = rows.len().saturating_sub(ROWS_MAX);
-    rows.truncate(ROWS_MAX);
+fn shorten<T>(rows: &mut Vec<T>, kept: usize) -> u64 {
+    let left_out = rows.len().saturating_sub(kept);
+    rows.truncate(kept);
     left_out as u64
 }
 

@@ -14,6 +14,8 @@ use crate::core::status::{FleetStatus, GroupStatus, ProxyPool, ProxyRow};
 pub enum Whole {
     /// `cfgserver status`
     Fleet,
+    /// The same with so many rows in each list.
+    FirstRows(usize),
     /// `cfgserver status GROUP`
     Group,
     /// `cfgserver drain HOST --check`

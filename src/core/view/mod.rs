@@ -17,6 +17,7 @@ use crate::core::rollout::SettingsReport;
 use crate::core::runtime_settings::RuntimeSettings;
 use crate::core::scripts::Pending;
 use crate::core::state::State;
+use crate::core::status::{KnownMap, Loads};
 
 pub use listener_mode::ListenerMode;
 pub use lists::{Lists, Make, NotKept};
@@ -86,6 +87,16 @@ pub trait Knowledge: Sightings {
     /// Passes the changes of primaries that were counted for metrics.
     fn switch_counts(&self, with: &mut dyn FnMut(&mut SwitchCounts)) {
         with(&mut SwitchCounts::default());
+    }
+
+    /// Passes the load that was measured.
+    fn loads(&self, with: &mut dyn FnMut(&mut Loads)) {
+        with(&mut Loads::default());
+    }
+
+    /// Passes the map that was made last, and a number that changes with each verdict.
+    fn map(&self, with: &mut dyn FnMut(&mut KnownMap, u64)) {
+        with(&mut KnownMap::default(), 0);
     }
 
     /// The proxies that this node knows.

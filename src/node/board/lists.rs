@@ -70,6 +70,11 @@ impl CachedLists {
         now.since(kept.made_at) >= due_ms
     }
 
+    /// A number that changes with every verdict and role that this node sees.
+    pub(super) fn verdicts(&self) -> u64 {
+        self.verdicts.load(Ordering::Acquire)
+    }
+
     /// Marks the lists as outdated: a verdict or a role has changed. Call this after the change can be seen.
     pub fn verdict_changed(&self) {
         self.verdicts.fetch_add(1, Ordering::Release);

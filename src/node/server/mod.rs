@@ -251,6 +251,7 @@ impl Server {
         }
         tasks.spawn_until_stopped("counters", counters::sample(shared.clone()));
         tasks.spawn_until_stopped("users", users::follow(shared.clone()));
+        tasks.spawn_until_stopped("load", shared.clone().keep_load());
         if has_http {
             tasks.spawn_until_stopped("metrics", shared.clone().keep_metrics());
         }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::commands::{Survey, prepare_metrics};
+use crate::core::commands::{Survey, prepare_metrics, sample_load};
 use crate::core::resp::Reply;
+use crate::core::status::Loads;
 use crate::core::view::View;
 use crate::node::server::Shared;
 
@@ -31,6 +32,15 @@ impl Shared {
             if lists.metrics_are_due(&self.board.state(), self.clock.now()) {
                 self.clone().survey(prepare_metrics()).await;
             }
+        }
+    }
+
+    /// Keeps the curves of the load.
+    pub(super) async fn keep_load(self: Arc<Self>) {
+        loop {
+            let pause_ms = Loads::pause_ms(&self.board.state());
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            self.clone().survey(sample_load()).await;
         }
     }
 

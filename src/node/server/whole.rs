@@ -43,22 +43,32 @@ impl Shared {
         let now = || (self.board.state().revision(), self.clock.now());
         match whole {
             Whole::Fleet => self.fleet_statuses.get(audience, now, reply).await,
-            Whole::Group | Whole::Drain => reply.await,
+            Whole::FirstRows(_) | Whole::Group | Whole::Drain => reply.await,
         }
     }
 
     async fn complete(self: &Arc<Self>, session: &mut Session, reply: Reply, whole: Whole) -> Reply {
         match whole {
-            Whole::Fleet => self.add_rest::<FleetStatus>(session, reply).await,
-            Whole::Group => self.add_rest::<NamedStatus>(session, reply).await,
+            Whole::Fleet => self.add_rest(session, reply, |_: &mut FleetStatus| {}).await,
+            // The leader adds problems of pools, also of those that are left out.
+            Whole::FirstRows(rows) => {
+                let shorten = move |status: &mut FleetStatus| status.shorten(rows);
+                self.add_rest(session, reply, shorten).await
+            }
+            Whole::Group => self.add_rest(session, reply, |_: &mut NamedStatus| {}).await,
             // The reason is the same, and this one asks for no login.
             Whole::Drain if reply == Reply::error(errors::PROTECTED) => Reply::error(errors::PLANNED_WORK_NEEDS_USER),
-            Whole::Drain => self.add_rest::<DrainPlan>(session, reply).await,
+            Whole::Drain => self.add_rest(session, reply, |_: &mut DrainPlan| {}).await,
         }
     }
 
     /// Adds to a document what the user may see of the rest.
-    async fn add_rest<T>(self: &Arc<Self>, session: &mut Session, reply: Reply) -> Reply
+    async fn add_rest<T>(
+        self: &Arc<Self>,
+        session: &mut Session,
+        reply: Reply,
+        finish: impl FnOnce(&mut T) + Send + 'static,
+    ) -> Reply
     where
         T: Document + Serialize + DeserializeOwned + Send + 'static,
     {
@@ -83,6 +93,7 @@ impl Shared {
         let replies = tokio::time::timeout(REST_LIMIT, replies).await.unwrap_or_default();
         let write = async move {
             document.add(&replies);
+            finish(&mut document);
             serde_json::to_vec(&document).ok()
         };
         let written = self.surveys.run(&self.tasks, "survey", write).await.flatten();

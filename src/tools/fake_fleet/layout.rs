@@ -7,7 +7,7 @@ use clap::Args;
 use crate::core::model::Address;
 
 /// Groups and addresses of a fleet. Member `m` of group `g` listens on `127.<network + m>.<g / 250>.<g % 250 + 1>`, so that
-/// each member of a group has an IP address of its own.
+/// each member of a group has an IP address of its own. With `per_host`, so many groups count as one there.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Layout {
     /// Number of groups
@@ -28,6 +28,9 @@ pub struct Layout {
     /// Port of every instance
     #[arg(long, value_name = "PORT", default_value_t = 7000)]
     pub port: u16,
+    /// Number of groups that share their addresses, at ports from PORT on
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    pub per_host: u16,
     /// Prefix of the group names PREFIX-00000, PREFIX-00001, ...
     #[arg(long, value_name = "PREFIX", default_value = "fleet")]
     pub prefix: String,
@@ -66,6 +69,9 @@ impl Layout {
                 )
             }
             () if self.port == 0 => "the port must be 1 to 65535".to_owned(),
+            () if self.per_host == 0 || self.port.checked_add(self.per_host - 1).is_none() => {
+                "a host has at least one group, and no port is above 65535".to_owned()
+            }
             () if !named.contains(&self.prefix.len()) || !self.prefix.bytes().all(letter) => {
                 "the prefix must be 1 to 64 letters, digits, '-', '_' or '.'".to_owned()
             }
@@ -93,10 +99,11 @@ impl Layout {
     /// Address of member `member` of group `number`. Member 0 starts as the primary.
     pub fn address(&self, number: u32, member: usize) -> Address {
         let network = usize::from(self.network) + member;
+        let (number, place) = (number / u32::from(self.per_host), number % u32::from(self.per_host));
         let [net, host] = [number / Self::HOSTS_PER_NET, number % Self::HOSTS_PER_NET + 1];
         Address {
             ip: IpAddr::V4(Ipv4Addr::new(127, network as u8, net as u8, host as u8)),
-            port: self.port,
+            port: self.port + place as u16,
         }
     }
 
@@ -135,6 +142,7 @@ pub(super) mod tests {
             shards: None,
             network: 100,
             port: 7000,
+            per_host: 1,
             prefix: "fleet".to_owned(),
         }
     }

@@ -8,6 +8,7 @@
 
 mod columns;
 mod group;
+mod lists;
 mod names;
 mod redis_cluster;
 mod run;

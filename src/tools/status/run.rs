@@ -8,9 +8,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 
+use super::lists::show_list;
 use super::names::{named, on_host, only, unknown};
 use super::redis_cluster::show_redis_cluster;
-use super::show::show_list;
 use super::{About, StatusOptions, show, show_group};
 use crate::core::model::HostPort;
 use crate::core::planned_work::UnusedRow;

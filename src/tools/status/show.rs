@@ -6,13 +6,13 @@ use std::fmt::Write;
 
 use super::About;
 use super::columns::{Column, Side, head, memory, table, without_leader};
-use super::group::{role, state};
+use super::lists::{GroupLine, group_table};
 use super::redis_cluster::redis_clusters;
 use crate::core::model::Timestamp;
 use crate::core::planned_work::paused;
 use crate::core::status::{
-    Finding, FleetStatus, GroupCounts, GroupHealth, GroupList, GroupRow, Health, HostRow, InstanceRow, KEEPER, NodeRow,
-    PlaceRow, PoolRow, ProxyRow, RegionRow, SinceApply, ZoneRow,
+    Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, KEEPER, NodeRow, PlaceRow, PoolRow, ProxyRow,
+    RegionRow, SinceApply, ZoneRow,
 };
 use crate::core::text::{count, data_size, day_and_time, span};
 use crate::tools::fleet_file::Detail;
@@ -26,7 +26,7 @@ const WHAT_WIDTH: usize = 21;
 const BRIEFS: usize = 2;
 /// Rows of a table that is one of several, and of one that was asked for.
 const ROWS_AMONG_OTHERS: usize = 20;
-const ROWS_ALONE: usize = 40;
+pub(super) const ROWS_ALONE: usize = 40;
 
 pub fn show(status: &FleetStatus, about: &About, detail: Detail) -> String {
     let time = status.source.time_ms;
@@ -297,48 +297,8 @@ fn groups(status: &FleetStatus, detail: Detail) -> String {
     if status.attention.is_empty() {
         return "Every group has a primary, and a replica that could take over.\n".to_owned();
     }
-    let rows: Vec<GroupLine<'_>> = status.attention.iter().map(|row| (row, &[][..])).collect();
+    let rows: Vec<GroupLine<'_>> = status.attention.iter().map(|row| (row, &[][..], None)).collect();
     group_table(&rows, detail, status.left_out.attention)
-}
-
-/// A group, and its names as a server of a pool.
-type GroupLine<'a> = (&'a GroupRow, &'a [String]);
-
-fn group_table(rows: &[GroupLine<'_>], detail: Detail, left_out: u64) -> String {
-    let columns: &[Column<'_, GroupLine<'_>>] = &[
-        ("GROUP", Side::Left, &|(row, _)| row.name.clone()),
-        ("SERVER", Side::Left, &|(_, servers)| servers.join(" ")),
-        ("STATE", Side::Left, &|(row, _)| {
-            in_words(row.condition.health).to_owned()
-        }),
-        ("PRIMARY", Side::Left, &|(row, _)| row.condition.primary.clone()),
-        ("POOL", Side::Left, &|(row, _)| row.pools.join(" ")),
-        ("WHY", Side::Left, &|(row, _)| row.condition.reason.clone()),
-    ];
-    table(columns, rows, detail, ROWS_ALONE, "--full", left_out)
-}
-
-/// The groups of a pool or of all, or the instances of a host.
-pub(super) fn show_list(list: &GroupList, detail: Detail) -> String {
-    let instances = list.groups.iter();
-    let instances = instances.flat_map(|group| group.instances.iter().map(|row| (group.row.name.as_str(), row)));
-    let instances: Vec<(&str, &InstanceRow)> = instances.collect();
-    if instances.is_empty() {
-        let rows = list.groups.iter().map(|group| (&group.row, &group.servers[..]));
-        let text = group_table(&rows.collect::<Vec<_>>(), detail, list.left_out);
-        return if text.is_empty() {
-            "There are no groups.\n".to_owned()
-        } else {
-            text
-        };
-    }
-    let columns: &[Column<'_, (&str, &InstanceRow)>] = &[
-        ("INSTANCE", Side::Left, &|(_, row)| row.address.clone()),
-        ("GROUP", Side::Left, &|(group, _)| (*group).to_owned()),
-        ("ROLE", Side::Left, &|(_, row)| role(row).to_owned()),
-        ("STATE", Side::Left, &|(_, row)| state(row)),
-    ];
-    table(columns, &instances, detail, ROWS_ALONE, "--full", list.left_out)
 }
 
 fn one_place(status: &FleetStatus, detail: Detail) -> String {

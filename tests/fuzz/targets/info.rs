@@ -2,8 +2,8 @@
 
 use cfgserver::core::detection::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver::core::model::{
-    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, Role, RunId,
-    ServerRelease,
+    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
+    RunId, ServerRelease,
 };
 
 /// Any text at all.
@@ -155,6 +155,10 @@ fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
         loading: lines.is("loading", "1"),
         cluster_enabled: lines.is("cluster_enabled", "1"),
         clients: lines.number("connected_clients"),
+        requests: RequestCounts {
+            total: lines.number("total_commands_processed"),
+            per_second: lines.number("instantaneous_ops_per_sec"),
+        },
         keys: total("keys="),
         volatile_keys: total("expires="),
         loaded: loaded(&lines, total("keys=")),

@@ -14,7 +14,7 @@ use cfgserver::core::failover_planner::Order;
 use cfgserver::core::model::Setting;
 use cfgserver::core::model::{
     Address, Copied, EventKind, Facts, GroupName, Lineage, LinkState, Loaded, MemorySizes, Node, NodeId, ReplicaLine,
-    Revision, Role, RunId, ServerRelease, Term, Verdict,
+    RequestCounts, Revision, Role, RunId, ServerRelease, Term, Verdict,
 };
 use cfgserver::core::state::{self, Command, Entry, SharedSetting, State};
 use cfgserver::node::board::{Board, Change};
@@ -406,6 +406,7 @@ impl Shared {
             replicas: lines.collect(),
             named_replicas: Vec::new(),
             silent_replicas: Vec::new(),
+            requests: RequestCounts::default(),
         })
     }
 

@@ -108,9 +108,48 @@ impl Browser {
 
     /// The size of what is shown, in pixels of CSS.
     pub(super) fn resize(&self, width: u32, height: u32) {
-        let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": true});
-        let command = json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": size});
-        self.call("/goog/cdp/execute", &command);
+        let size = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
+        self.command("Emulation.setDeviceMetricsOverride", &size);
+    }
+
+    /// A command of the browser's own protocol.
+    pub(super) fn command(&self, name: &str, params: &Json) -> Json {
+        self.call("/goog/cdp/execute", &json!({"cmd": name, "params": params}))
+    }
+
+    /// Runs a script in each page that is visited from now on, before its own.
+    pub(super) fn prepare(&self, script: &str) {
+        self.command("Page.addScriptToEvaluateOnNewDocument", &json!({ "source": script }));
+    }
+
+    /// Events of the mouse in the middle of the element that an expression gives.
+    pub(super) fn mouse(&self, element: &str, kinds: &[&str]) {
+        let middle = format!(
+            "const {{ x, y, width, height }} = ({element}).getBoundingClientRect(); return [x + width / 2, y + height / 2]"
+        );
+        let at = self.run(&middle);
+        for kind in kinds {
+            let button = if *kind == "mouseMoved" { "none" } else { "left" };
+            let event = json!({"type": kind, "x": at[0], "y": at[1], "button": button, "clickCount": 1});
+            self.command("Input.dispatchMouseEvent", &event);
+        }
+    }
+
+    /// Types a key: a letter, or one of the codes of WebDriver.
+    pub(super) fn press(&self, key: &str) {
+        let presses = ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
+        self.call(
+            "/actions",
+            &json!({"actions": [{"type": "key", "id": "keys", "actions": presses}]}),
+        );
+    }
+
+    /// Waits until an expression is true.
+    #[track_caller]
+    pub(super) fn wait_true(&self, expression: &str) {
+        wait_until(expression, SOON, || {
+            self.run(&format!("return Boolean({expression})")) == true
+        });
     }
 
     fn call(&self, path: &str, body: &Json) -> Json {

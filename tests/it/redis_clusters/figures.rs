@@ -143,14 +143,10 @@ fn cost_of_a_hundred() {
     wait_until("all is well", FAILOVER, || {
         cluster.nodes.iter().all(|node| run(node, &["status"]).0 == 0)
     });
-    let seconds = |node: &Node| -> f64 {
-        let used = ["used_cpu_user", "used_cpu_sys"].map(|name| node.info(name).parse::<f64>().unwrap());
-        used.iter().sum()
-    };
-    let (used, began) = (Vec::from_iter(cluster.nodes.iter().map(seconds)), now());
+    let (used, began) = (Vec::from_iter(cluster.nodes.iter().map(Node::cpu_seconds)), now());
     std::thread::sleep(Duration::from_secs(30));
     for ((node, used), kib) in cluster.nodes.iter().zip(used).zip(before) {
-        let percent = 100.0 * (seconds(node) - used) / (now() - began).as_secs_f64();
+        let percent = 100.0 * (node.cpu_seconds() - used) / (now() - began).as_secs_f64();
         let mib = node.memory_kib().saturating_sub(kib) / 1024;
         println!("node {}: {percent:.1} % of a core, {mib} MiB more", node.id);
     }

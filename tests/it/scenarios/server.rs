@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver::core::failover_planner::Order;
 use cfgserver::core::model::{
-    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, Role, RunId,
-    ServerRelease,
+    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
+    RunId, ServerRelease,
 };
 
 /// How long a full copy of the data takes.
@@ -344,6 +344,7 @@ impl Server {
                 })
                 .collect(),
             silent_replicas: Vec::new(),
+            requests: RequestCounts::default(),
         }
     }
 }

@@ -270,6 +270,12 @@ impl Node {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    /// The processor time that it has used.
+    pub(crate) fn cpu_seconds(&self) -> f64 {
+        let used = ["used_cpu_user", "used_cpu_sys"].map(|name| self.info(name).parse::<f64>().unwrap());
+        used.iter().sum()
+    }
+
     /// Resident memory of the running process, in KiB.
     pub(crate) fn memory_kib(&self) -> u64 {
         let id = self.process.as_ref().expect("it runs").id();

@@ -137,7 +137,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|history",
-        usage: "[<object>] [COUNT <n>] [BEFORE <revision>] [FULL] [JSON]",
+        usage: "[<object>] [COUNT <n>] [BEFORE <revision>] [AFTER <revision>] [SINCE <ms>] [FULL] [JSON]",
         summary: "Who changed what, when and why, and how long each change of a primary took; the latest at the end.",
         since: "0.2.0",
         is_private: true,
@@ -311,7 +311,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|status",
-        usage: "[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY <state>]",
+        usage: "[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY <state>|ROWS <n>|MAP <picture>|LOAD <of> [<name>]]",
         summary: "What needs attention, with pools, zones, hosts and nodes; or one group, or those found. JSON.",
         since: "0.2.0",
         run: Plain(status::status),

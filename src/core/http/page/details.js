@@ -1,9 +1,13 @@
 // One group, one host, one pool, and what a search finds.
 
-import { author, drainProgress, history, hostTable, memory } from './fleet.js';
-import { h, link, missing, section, state, table, time } from './elements.js';
+import { h, link, missing, section, state, table } from './elements.js';
+import { drainProgress, hostTable, memory } from './fleet.js';
+import { history, timeline } from './history.js';
 import { redisCluster } from './redis_clusters.js';
-import { HEALTH, address, count, hostOf, kindOfSwitch, lostWrites, moment, size, span } from './words.js';
+import { HEALTH, count, hostOf, size, span } from './words.js';
+
+// So many of the changes at one mark of the strip are read.
+export const CHANGES_MAX = 500;
 
 // The paths about one thing. Its name is in the query: browsers and proxies change paths in which it has dots or a slash.
 const path = (kind, option) => (name) => `v1/${kind}?${option}=${encodeURIComponent(name)}`;
@@ -14,15 +18,20 @@ export const about = {
   drain: path('drain', 'host'),
   pool: path('pools', 'pool'),
   text: path('find', 'text'),
+  load: (kind, name) => (kind === 'fleet' ? 'v1/load' : path('load', kind)(name)),
+  changes: (range) => {
+    const [first, last = first] = range.split('-').map(Number);
+    return `v1/history?after=${Math.max(0, first - 1)}&before=${last + 1}&count=${CHANGES_MAX}`;
+  },
   state: (state) => `v1/groups/${encodeURIComponent(state)}`,
 };
 
 const LEVEL = { ok: 'good', 'one-copy': 'warn', 'no-primary': 'bad', unknown: 'warn' };
 const ROWS = 40;
 
-const title = (kind, name, ...more) => h('h2', { class: 'title' }, `${kind} `, h('b', null, name), more);
+export const title = (kind, name, ...more) => h('h2', { class: 'title' }, `${kind} `, h('b', null, name), more);
 
-const health = (row) =>
+export const health = (row) =>
   row.health === 'ok' && row['refuses-writes']
     ? state('bad', 'refuses writes')
     : state(LEVEL[row.health], HEALTH[row.health], row['down-ms'] !== null && ` for ${span(row['down-ms'])}`);
@@ -96,7 +105,10 @@ function instances(rows) {
       group && part(link('group', group)),
       part(link('host', hostOf(row.address), row.address)),
       row['host-name'] && part(row['host-name']),
-      part(row['is-primary'] ? h('b', null, 'primary') : row['is-bridge'] ? 'bridge' : 'replica', !group && row.zone && ` in zone ${row.zone}`),
+      part(
+        row['is-primary'] ? h('b', null, 'primary') : row['is-bridge'] ? 'bridge' : 'replica',
+        !group && row.zone && ` in zone ${row.zone}`,
+      ),
     ],
     [
       part(row.state === 'down' ? state('bad', `down for ${span(row['down-ms'] ?? 0)}`) : state(...ANSWERS[row.state])),
@@ -113,67 +125,6 @@ function instances(rows) {
     [['Instance', 'address'], ['State'], ['Memory'], ['Keys', 'number wide'], ['Redis', 'wide']],
     rows.map(cells),
     ROWS,
-  );
-}
-
-// What happened when, from the last sign of life of the primary on.
-function timeline({ revision, at, by, what: { switched } }, now, downAfter) {
-  const {
-    kind,
-    fault,
-    'outage-ms': outage,
-    'opened-ms': opened,
-    'promoted-ms': promoted,
-    'followed-ms': followed,
-    'left-behind': leftBehind,
-    lost,
-  } = switched;
-  const from = address(switched.from);
-  const to = switched.to ? address(switched.to) : 'a replica';
-  let passed = 0;
-  const steps = [];
-  const step = (ms, text, level = 'good') => {
-    passed += ms;
-    steps.push(h('li', { class: level }, h('span', { class: 'number' }, moment(passed)), h('span', null, text)));
-  };
-  if (kind === 'automatic') {
-    // Without the whole outage, by the present setting.
-    const silent = outage === undefined ? downAfter : Math.max(0, outage - (opened ?? 0) - (promoted ?? 0));
-    step(0, `${from} is silent`, 'bad');
-    step(silent, `down: enough nodes agree after ${span(silent)}`, 'bad');
-  }
-  if (opened !== undefined) step(opened, `opened after ${span(opened)}: ${to} is to take over`);
-  if (fault) {
-    step(promoted ?? 0, `given up: ${fault}`, 'bad');
-  } else {
-    if (promoted !== undefined) step(promoted, `promoted after ${span(promoted)}: clients get ${to}`);
-    if (followed !== undefined)
-      step(
-        followed,
-        leftBehind
-          ? `${count(leftBehind, 'replica')} did not follow in time`
-          : `the other replicas follow after ${span(followed)}`,
-        leftBehind ? 'warn' : 'good',
-      );
-  }
-  if (lost) {
-    const isGood = lost.loss.counted?.writes === 0;
-    steps.push(
-      h(
-        'li',
-        { class: isGood ? 'good' : 'warn' },
-        h('span', { class: 'number' }, ''),
-        h('span', null, `${address(lost.instance)} is back: ${lostWrites(lost.loss)}`),
-      ),
-    );
-  }
-  const result = fault ? [state('bad', 'not replaced'), ` ${from}`] : `${from} → ${to}`;
-  return h(
-    'article',
-    { key: revision },
-    h('h3', null, time(at, now), ' ', result),
-    h('p', { class: 'dim' }, kindOfSwitch(kind), by && `, ${author(by)}`),
-    h('ol', { class: 'timeline' }, steps),
   );
 }
 
@@ -251,7 +202,17 @@ export function pool(answers, now, name) {
   ];
 }
 
-const STATES = {
+// The hosts of a zone or a region.
+export function place(kind, answers, name, zones) {
+  const hosts = answers.get('v1/status')?.value?.hosts.filter((row) => zones.includes(row.zone)) ?? [];
+  return [title(kind, name), section('Hosts', hosts.length > 0 ? hostTable('place', hosts) : h('p', { class: 'dim' }, 'None.'))];
+}
+
+export function change(answers, now, range) {
+  return [title('Change', range), history(answers.get(about.changes(range)), now)];
+}
+
+export const STATES = {
   'no-primary': 'without a primary',
   'one-copy': 'with one copy',
   unknown: 'that cannot be judged',
@@ -284,6 +245,9 @@ export function matches(answers, text) {
   return [
     ...status.pools.filter((row) => has(row.name)).map((row) => ['pool', row.name]),
     ...status.hosts.filter((row) => has(row.host)).map((row) => ['host', row.host]),
+    ...status.zones.filter((row) => row.name && has(row.name)).map((row) => ['zone', row.name]),
+    ...(status.regions ?? []).filter((row) => row.name && has(row.name)).map((row) => ['region', row.name]),
+    ...(status['redis-clusters'] ?? []).filter((row) => has(row.name)).map((row) => ['group', row.name]),
     ...groups.map((row) => ['group', row.name]),
   ];
 }

@@ -3,7 +3,10 @@
 
 import { ago, local, utc } from './words.js';
 
-// An element that is wanted. Children are elements, texts, or lists of them; nothing is drawn for null and false.
+const SVG = 'http://www.w3.org/2000/svg';
+
+// An element that is wanted. Children are elements, texts, or lists of them; nothing is drawn for null and false. `style` is
+// an object: the policy of the page forbids the attribute. An element that is given again is not looked at.
 export function h(tag, properties, ...children) {
   const wanted = children.flat(Infinity).filter((child) => child !== null && child !== undefined && child !== false);
   return { tag, properties: properties ?? {}, children: wanted };
@@ -20,7 +23,7 @@ export function update(parent, wanted) {
   }
   let next = parent.firstChild;
   for (const child of wanted) {
-    const node = child.tag ? element(child, known.get(child.properties.key) ?? next) : text(String(child), next);
+    const node = child.tag ? element(child, known.get(child.properties.key) ?? next, parent) : text(String(child), next);
     if (node === next) next = next.nextSibling;
     else parent.insertBefore(node, next);
   }
@@ -37,10 +40,13 @@ function text(wanted, node) {
   return node;
 }
 
-function element({ tag, properties, children }, node) {
+function element(wanted, node, parent) {
+  if (node?.drawnFrom === wanted) return node;
+  const { tag, properties, children } = wanted;
   const fits = node?.localName === tag && node.drawnKey === properties.key;
-  const drawn = fits ? node : document.createElement(tag);
+  const drawn = fits ? node : document.createElementNS(tag === 'svg' ? SVG : parent.namespaceURI, tag);
   drawn.drawnKey = properties.key;
+  drawn.drawnFrom = wanted;
   const names = Object.keys(properties).filter(
     (name) => name !== 'key' && properties[name] !== null && properties[name] !== false,
   );
@@ -53,6 +59,7 @@ function element({ tag, properties, children }, node) {
   for (const name of names) {
     const value = properties[name] === true ? '' : properties[name];
     if (name.startsWith('on')) drawn[name] = value;
+    else if (name === 'style') for (const [part, text] of Object.entries(value)) drawn.style.setProperty(part, text);
     else if (drawn.getAttribute(name) !== String(value)) drawn.setAttribute(name, value);
   }
   update(drawn, children);
@@ -66,6 +73,9 @@ let redraw = () => {};
 export const onChange = (draw) => {
   redraw = draw;
 };
+
+// Whether the reader has asked for more rows of one of these lists, or has unfolded a line.
+export const wantsMoreOf = (keys) => keys.some((key) => lengths.has(key)) || unfolded.size > 0;
 
 // A line with more behind it, which is made only when it is wanted.
 export function fold(key, line, more) {
@@ -118,7 +128,8 @@ export const link = (kind, name, shown = name) => h('a', { href: `#${kind}/${enc
 // A state has a mark and a word: its colour says nothing alone.
 export const state = (level, ...words) => h('span', { class: `state ${level}` }, words);
 
-export const time = (at, now) => h('time', { datetime: new Date(at).toISOString(), title: `${utc(at)}${local(at)}` }, ago(now - at));
+export const time = (at, now) =>
+  h('time', { datetime: new Date(at).toISOString(), title: `${utc(at)}${local(at)}` }, ago(now - at));
 
 // Why a part of the page is empty.
 export function missing(answer) {

@@ -1,32 +1,11 @@
-// The whole fleet: what is urgent stands first.
+// The tables of the whole fleet.
 
 import { begin, fold, h, link, missing, section, state, table, time } from './elements.js';
+import { note } from './findings.js';
+import { history } from './history.js';
 import { redisClusters } from './redis_clusters.js';
-import { address, count, hostOf, kindOfSwitch, percent, readable, size, span, utc } from './words.js';
+import { count, hostOf, percent, size, span, utc } from './words.js';
 
-// What a problem or a note is about, by its kind. The names of groups that are not ok are in `attention`.
-const ABOUT = {
-  'no-primary': 'attention',
-  'one-copy': 'attention',
-  unknown: 'attention',
-  'quorum-too-high': 'group',
-  'refuses-orders': 'group',
-  'failover-off': 'group',
-  observed: 'group',
-  'lost-writes': 'group',
-  'given-up': 'group',
-  'foreign-sentinel': 'group',
-  warning: 'group',
-  'host-down': 'host',
-  'drain-overdue': 'host',
-  drained: 'host',
-  'instance-down': 'instance',
-  quarantined: 'instance',
-  'rollout-stopped': 'instance',
-  'one-host': 'place',
-  'one-zone': 'place',
-  'many-requests': 'pool',
-};
 const ROWS = 10;
 
 export function fleet(answers, now) {
@@ -35,22 +14,13 @@ export function fleet(answers, now) {
   // Work in progress has the drains, with more about them.
   const notes = status.notes.filter((note) => note.kind !== 'drained' || !answers.get('v1/changes')?.value);
   return [
-    status.problems.length > 0 &&
-      section(
-        'Needs attention',
-        h(
-          'ul',
-          { class: 'findings' },
-          status.problems.map((one) => finding(status, one, '!')),
-        ),
-      ),
     notes.length > 0 &&
       section(
         'Notes',
         h(
           'ul',
           { class: 'findings' },
-          notes.map((one) => finding(status, one, '')),
+          notes.map((one) => note(status, one)),
         ),
       ),
     work(status, answers.get('v1/changes'), now),
@@ -63,56 +33,6 @@ export function fleet(answers, now) {
     section('Recent changes and failovers', history(answers.get('v1/history?count=20'), now)),
     nodes(status),
   ];
-}
-
-// Links to what a problem or a note is about, each with a reason where one is known.
-function subjects(status, { kind, names = [] }) {
-  if (/^(redis-)?cluster-/.test(kind)) return names.map((name) => [name, link('group', name)]);
-  switch (ABOUT[kind]) {
-    case 'attention':
-      return status.attention.filter((row) => row.health === kind).map((row) => [row.name, link('group', row.name), row.reason]);
-    case 'place':
-      return (status['one-place'] ?? [])
-        .filter((row) => (row.host !== '') === (kind === 'one-host'))
-        .map((row) => [row.group, link('group', row.group), row.host || row.zone]);
-    case 'group':
-    case 'host':
-    case 'pool':
-      return names.map((name) => [name, link(ABOUT[kind], name)]);
-    case 'instance':
-      return names.map((name) => [name, link('host', hostOf(name), name)]);
-    default:
-      return names.map((name) => [name, name]);
-  }
-}
-
-function finding(status, one, mark) {
-  const { kind, what, names = [] } = one;
-  const about = subjects(status, one);
-  // The names are here: no command has to be typed for them.
-  const text = one.text.replace(/: cfgserver status (one-copy|one-place|GROUP)$/, '');
-  // A problem has the only name in front, and a note within its text.
-  const [name, target] = about.length === 1 ? about[0] : [];
-  const linked = (words) => {
-    const at = words.indexOf(name);
-    return at < 0 ? words : [words.slice(0, at), target, words.slice(at + name.length)];
-  };
-  const isInFront = what.endsWith(name);
-  const line = [
-    mark && h('b', { class: 'mark' }, mark),
-    ' ',
-    h('b', null, isInFront ? linked(what) : what),
-    ' ',
-    isInFront ? text : linked(text),
-  ];
-  const row = ([key, link, why]) => h('li', { key }, link, why && ` ${why}`);
-  const list = () => {
-    const [shown, ...more] = begin(key, about, 20, Math.max(0, one.count - about.length));
-    return [h('ul', null, shown.map(row)), more];
-  };
-  // There is one problem of each kind, but for certificates.
-  const key = `${mark}${kind} ${mark && kind !== 'certificate' ? '' : (names[0] ?? text)}`;
-  return h('li', { key }, about.length > 1 ? fold(key, line, list) : line);
 }
 
 function work(status, answer, now) {
@@ -167,7 +87,7 @@ export function drainProgress(drain, now) {
   return [text, end, reason && ` (${reason})`, waits(drain)];
 }
 
-function waits({ waits = [], 'waits-ms': ms }) {
+export function waits({ waits = [], 'waits-ms': ms }) {
   if (waits.length === 0) return null;
   const isHeld = ms >= 60_000;
   return h(
@@ -177,17 +97,19 @@ function waits({ waits = [], 'waits-ms': ms }) {
   );
 }
 
-// Groups that become two.
+// How far a group is that parts from another one.
+export function splitProgress(one) {
+  const text = {
+    copying: [' copies ', link('group', one.from), ', and takes its keys along'],
+    following: [' has its keys; proxies follow'],
+    cleaning: [' and ', link('group', one.from), ` delete each other's keys: ${count(one['keys-seen'] ?? 0, 'key')} looked at`],
+  }[one.phase];
+  return [one.phase === 'copying' ? one.group : link('group', one.group), text, waits(one)];
+}
+
 function parting(splits) {
-  const text = (one) =>
-    ({
-      copying: [' copies ', link('group', one.from), ', and takes its keys along'],
-      following: [' has its keys; proxies follow'],
-      cleaning: [' and ', link('group', one.from), ` delete each other's keys: ${count(one['keys-seen'] ?? 0, 'key')} looked at`],
-    })[one.phase];
-  const name = (one) => (one.phase === 'copying' ? one.group : link('group', one.group));
-  const row = (one) => h('li', { key: one.group }, name(one), text(one), waits(one));
   const [shown, ...more] = begin('parting', splits, ROWS);
+  const row = (one) => h('li', { key: one.group }, splitProgress(one));
   return [h('ul', { class: 'findings' }, shown.map(row)), more];
 }
 
@@ -219,7 +141,14 @@ function pools(status) {
     pool['requests-per-second'] ?? '',
   ]);
   if (all > 0)
-    rows.unshift(['none', status.pools.length > 0 ? link('only', 'no-pool', 'in no pool') : link('find', '', 'all groups'), all, ...numbers(others), '', '']);
+    rows.unshift([
+      'none',
+      status.pools.length > 0 ? link('only', 'no-pool', 'in no pool') : link('find', '', 'all groups'),
+      all,
+      ...numbers(others),
+      '',
+      '',
+    ]);
   if (rows.length === 0) return section('Pools', h('p', { class: 'dim' }, 'There are no groups.'));
   const columns = [
     ['Pool'],
@@ -252,7 +181,7 @@ export function memory(row) {
 function regions(status) {
   const rows = (status.regions ?? []).map((region) => [
     `region ${region.name}`,
-    region.name || '(none)',
+    region.name ? link('region', region.name) : '(none)',
     region.primaries,
     `${region['in-sync']} of ${region.replicas}`,
     region.furthest === ''
@@ -283,7 +212,7 @@ function zones(status) {
   if (!isNamed) return null;
   const rows = status.zones.map((zone) => [
     `zone ${zone.name}`,
-    zone.name || '(none)',
+    zone.name ? link('zone', zone.name) : '(none)',
     zone.hosts,
     zone.down > 0 ? state('bad', zone.down) : '0',
     zone.drained,
@@ -374,58 +303,4 @@ function nodes(status) {
       : state('good', node.id === status.leader ? 'leader' : 'up'),
   ]);
   return section('Nodes', table('nodes', [['Node'], ['Address'], ['Zone', 'wide'], ['State']], rows, ROWS));
-}
-
-// Changes and failovers, the latest first.
-export function history(answer, now, of) {
-  if (!answer?.value) return missing(answer);
-  const records = [...answer.value].reverse();
-  if (records.length === 0) return h('p', { class: 'dim' }, 'None.');
-  const line = ({ revision, at, by, what }) =>
-    h(
-      'li',
-      { key: revision },
-      time(at, now),
-      ' ',
-      what.switched ? switched(what.switched, of) : changed(what.changed),
-      by && h('span', { class: 'dim' }, ` ${author(by)}`),
-    );
-  return h('ul', { class: 'findings' }, records.map(line));
-}
-
-export const author = ({ operator, user, client, reason }) =>
-  (operator || user || client || '') + (reason ? `: “${reason}”` : '');
-
-function switched({ group, kind, from, to, fault, 'outage-ms': outage, 'opened-ms': opened, 'promoted-ms': promoted }, of) {
-  const name = group !== of && [link('group', group), ': '];
-  if (fault) return [state('bad', 'not replaced'), ' ', name, `${address(from)}, ${kindOfSwitch(kind)}: ${fault}`];
-  const took = promoted !== undefined && `, within ${span(outage ?? (opened ?? 0) + promoted)}`;
-  return [name, `${address(from)} → ${to ? address(to) : ''} (${kindOfSwitch(kind)})`, took];
-}
-
-// Equal changes are one line; each new object has other values.
-function changed({ values, 'left-out': leftOut }) {
-  const lines = new Map();
-  for (const value of values) {
-    const isNew = value.before === undefined;
-    const key = value.option ? JSON.stringify([value.kind, value.option, value.before, value.after]) : `${value.kind} ${isNew}`;
-    const line = lines.get(key) ?? { value, isNew, names: [] };
-    line.names.push(...value.names);
-    lines.set(key, line);
-  }
-  const texts = [...lines.values()].map(({ value, isNew, names }) => {
-    const { kind, option, before, after } = value;
-    const target = (name) => (kind === 'group' || kind === 'pool' ? link(kind, name) : name);
-    const shown = names.slice(0, 2).map((name, at) => [at > 0 && ', ', target(name)]);
-    const subject = [
-      names.length > 1 ? `${count(names.length, kind)} (` : names[0] === kind ? '' : `${kind} `,
-      shown,
-      names.length > 2 && ` and ${names.length - 2} more`,
-      names.length > 1 && ')',
-    ];
-    if (!option) return [isNew ? 'added ' : 'removed ', subject];
-    return [subject, `: ${option} ${readable(before ?? '(none)')} → ${readable(after ?? '(none)')}`];
-  });
-  if (leftOut) texts.push(`and ${count(leftOut, 'more change')}`);
-  return texts.map((text, at) => [at > 0 && '; ', text]);
 }

@@ -1,7 +1,8 @@
 // Redis Clusters: the table of all, and one with its nodes.
 
 import { h, link, section, state, table } from './elements.js';
-import { history, memory } from './fleet.js';
+import { memory } from './fleet.js';
+import { history } from './history.js';
 import { count, hostOf, span } from './words.js';
 
 const SLOTS = 16384;

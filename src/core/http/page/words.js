@@ -95,3 +95,14 @@ export const hostOf = (address) => address.replace(/:\d+$/, '').replace(/^\[(.*)
 
 // A Unix time in a setting as a date.
 export const readable = (value) => value.replace(/\buntil (\d{10,11})\b/, (_, seconds) => `until ${utc(seconds * 1000)}`);
+
+// `983`, `80.9k`, `1.2M`
+export function short(number) {
+  const [unit, name] = [
+    [1e9, 'G'],
+    [1e6, 'M'],
+    [1e3, 'k'],
+  ].find(([unit]) => number >= unit) ?? [1, ''];
+  const part = number / unit;
+  return `${unit > 1 && part < 100 ? part.toFixed(1) : Math.floor(part)}${name}`;
+}

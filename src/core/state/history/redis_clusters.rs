@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use super::ChangedValue;
 use super::changes::{Object, inherited, texts};
-use crate::core::model::{Address, KnownNodes, OwnSettings, RedisCluster, ShardNumber, Timestamp};
+use crate::core::model::{
+    Address, KnownNodes, OwnSettings, PromotionKind, RedisCluster, ShardMove, ShardNumber, Timestamp,
+};
 use crate::core::text::{count, data_size};
 
 pub(super) fn note(object: &mut Object<'_>, old: Option<&RedisCluster>, new: Option<&RedisCluster>, now: Timestamp) {
@@ -25,11 +28,11 @@ pub(super) fn note(object: &mut Object<'_>, old: Option<&RedisCluster>, new: Opt
     }
     let [before, after] = [old, new].map(|cluster| OwnSettings::from(cluster.config.settings.clone()));
     inherited(object, &before, &after, now);
-    nodes(object, &old.nodes, &new.nodes);
+    nodes(object, &old.nodes, &new.nodes, old.work.moving.as_ref());
     work(object, old, new);
 }
 
-fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes) {
+fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes, moving: Option<&ShardMove>) {
     let only = |some: &KnownNodes, others: &KnownNodes| {
         let differing = some.iter();
         let differing = differing.filter(|(id, node)| others.get(id).is_none_or(|other| other.address != node.address));
@@ -42,7 +45,9 @@ fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes) {
             .find(|(_, other)| other.is_primary && other.shard == node.shard);
         if let (Some(shard), Some((_, former))) = (node.shard, former.filter(|(other, _)| *other != id)) {
             let [from, to] = [former, node].map(|node| Some(node.address.to_string()));
-            object.option(&format!("primary of shard {shard}"), from, to);
+            let is_planned = moving.is_some_and(|moving| moving.to == *id && moving.kind == PromotionKind::Planned);
+            let how = if is_planned { "" } else { ChangedValue::UNPLANNED };
+            object.option(&format!("{}{shard}{how}", ChangedValue::PRIMARY_OF_SHARD), from, to);
         }
     }
 }

@@ -17,20 +17,27 @@ impl Sightings for Bench {
     }
 }
 
+impl Bench {
+    pub(in crate::core::status) fn sources<'a>(&'a self, node: &'a NodeStatus) -> Sources<'a> {
+        Sources {
+            state: &self.state,
+            sightings: self,
+            node,
+            now: self.picture.at,
+            times: self.scene().times,
+            names_users: true,
+        }
+    }
+}
+
 fn slots(first: u16, last: u16) -> Slots {
     [(first, last)].into_iter().collect()
 }
 
 /// Problems begin with `!`, and notes with `-`.
 fn findings(bench: &mut Bench) -> String {
-    let sources = Sources {
-        state: &bench.state,
-        sightings: bench,
-        node: &NodeStatus::default(),
-        now: bench.picture.at,
-        times: bench.scene().times,
-        names_users: true,
-    };
+    let node = NodeStatus::default();
+    let sources = bench.sources(&node);
     let status = RedisClusterStatus::new(&sources, bench.cluster());
     let problems = status.problems.iter().map(|finding| ('!', finding));
     let all = problems.chain(status.notes.iter().map(|finding| ('-', finding)));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use cfgserver::core::foreign_sentinels::Foreigners;
 use cfgserver::core::model::{
-    Address, Copied, Event, EventKind, Facts, GroupId, InstanceRef, Instant, LinkState, Loaded, MemorySizes, Role,
-    ServerRelease, Sighting, Sightings, Verdict,
+    Address, Copied, Event, EventKind, Facts, GroupId, InstanceRef, Instant, LinkState, Loaded, MemorySizes,
+    RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
 };
 use cfgserver::core::proxies::SeenProxy;
 use cfgserver::core::runtime_settings::RuntimeSettings;
@@ -81,6 +81,7 @@ impl TranscriptNode {
             replicas: Vec::new(),
             named_replicas: Vec::new(),
             silent_replicas: Vec::new(),
+            requests: RequestCounts::default(),
         };
         let sighting = Sighting {
             verdict: Verdict::Up,

@@ -1,0 +1,104 @@
+// What to do about each kind of problem, and the commands to type. The manual has more under the same kinds.
+
+import { h } from './elements.js';
+
+// Clients get errors, or no answer.
+const SUFFERED = new Set([
+  'no-primary',
+  'refuses-writes',
+  'proxy-fails',
+  'cluster-no-majority',
+  'cluster-primary-down',
+  'cluster-slots-uncovered',
+  'cluster-refuses-clients',
+]);
+
+// Stands for the name of the only thing that a problem is about.
+const NAME = Symbol('name');
+const why = (otherwise = ['status', '--full']) => ['Why:', ['status', NAME], otherwise];
+const CLOSE = ['Close them:', ['redis-cluster', 'close', NAME], ['status', '--full']];
+
+// For each kind: some words, the command for one thing, and the command for several.
+const ADVICE = {
+  'no-primary': why(['status', 'one-copy']),
+  'refuses-writes': why(),
+  'one-copy': why(['status', 'one-copy']),
+  unknown: why(['status', 'one-copy']),
+  'region-not-ready': ['Which groups:', ['region']],
+  'region-behind': ['Which group:', ['region']],
+  'host-down': ['Start it, then:', ['status', NAME], ['status', 'hosts']],
+  'instance-down': ['Start it, then:', ['status', NAME], ['status', '--full']],
+  'node-down': ['Start it:', ['status', 'nodes']],
+  'node-not-ready': ['Its log says what it waits for:', ['status', 'nodes']],
+  'disk-full': ['Free some space:', ['status', 'nodes']],
+  stalled: ['Give it more CPU, or a faster disk:', ['status', 'nodes']],
+  quarantined: why(),
+  'promoted-elsewhere': why(),
+  'only-keys': why(),
+  'missing-keys': why(),
+  'quorum-too-high': ['Lower its quorum:', ['status', NAME], ['status', '--full']],
+  'refuses-orders': why(),
+  'only-watches': ['Stop the other nodes, or take over:', ['changes', 'resume']],
+  'given-up': ['Why:', ['history', NAME], ['history']],
+  'lost-writes': ['Which:', ['lost', NAME], ['lost']],
+  'drain-overdue': ['When it is back:', ['undrain', NAME], ['changes']],
+  'rollout-stopped': ['Correct the value, and apply again:', ['changes']],
+  'proxy-fails': ['Look at its agent:', ['status', 'proxies']],
+  'proxy-behind': ['Look at its agent:', ['status', 'proxies']],
+  'proxy-ahead': ['Apply the present fleet file:', ['status', 'proxies']],
+  'proxy-silent': ['Start its agent:', ['status', 'proxies']],
+  'many-requests': ['Its load:', ['status', NAME], ['status', 'pools']],
+  'keeper-fails': ['Its INFO keeper says why:', ['region']],
+  'keeper-disk': ['Free some space:', ['region']],
+  'keeper-silent': ['Start it:', ['region']],
+  certificate: ['Replace the file:', ['status', 'nodes']],
+  'many-clients': ['Look for the client:', ['status', 'nodes']],
+  'slow-subscribers': ['The log of the node names them:', ['status', 'nodes']],
+  'logins-denied': ['ACL LOG names the clients:', ['status', 'nodes']],
+  'cluster-no-majority': ['Start them. If they are lost:', ['redis-cluster', 'takeover', NAME], ['status', '--full']],
+  'cluster-slots-uncovered': CLOSE,
+  'cluster-slots-disputed': CLOSE,
+  'cluster-slots-open': CLOSE,
+  'cluster-change-given-up': ['Remove the reason, then:', ['changes', 'resume', NAME], ['changes']],
+  'cluster-majority-in-one-place': ['Spread the primaries:', ['balance']],
+};
+
+export const isSuffered = (problem) => SUFFERED.has(problem.kind);
+
+// `name`: that of the only thing that the problem is about, if there is one.
+export function advice(kind, name) {
+  const [words, ofOne, ofSeveral = ofOne] = ADVICE[kind] ?? why();
+  if (name === undefined || !ofOne.includes(NAME)) return { words, command: ofSeveral };
+  return { words, command: ofOne.filter((word) => word !== NAME), name };
+}
+
+// Names are those of users: in a shell they stay one word of text.
+const quoted = (word) => (/^[\w@%+:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+// `cfgserver status` takes these words for views of the fleet, whatever else is called so.
+const VIEWS = ['hosts', 'pools', 'proxies', 'unused', 'one-copy', 'one-place'];
+
+// The command for the node that serves this page: the reader may be on another host.
+export function commandLine(status, command, name) {
+  if (command[0] === 'status' && VIEWS.includes(name)) return commandLine(status, ['status', '--full']);
+  const node = status.nodes.find((one) => one.id === status.node)?.address;
+  const option = node ? ['--node', node] : [];
+  if (name?.startsWith('-')) return ['cfgserver', ...command, ...option, '--', name].map(quoted).join(' ');
+  return ['cfgserver', ...command, ...(name === undefined ? [] : [name]), ...option].map(quoted).join(' ');
+}
+
+// Without TLS a browser gives scripts no clipboard, but it copies the selection.
+function copy({ currentTarget: button }) {
+  getSelection().selectAllChildren(button.previousSibling);
+  const isCopied = document.execCommand('copy');
+  button.dataset.done = isCopied ? 'copied' : 'selected';
+  setTimeout(() => delete button.dataset.done, 2_000);
+}
+
+export const copyable = (line) =>
+  h(
+    'span',
+    { class: 'command' },
+    h('code', null, line),
+    h('button', { type: 'button', onclick: copy, 'aria-label': `Copy ${line}` }, 'Copy'),
+  );

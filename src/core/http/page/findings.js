@@ -1,0 +1,91 @@
+// One problem or note as a line, with links to what it is about.
+
+import { advice, commandLine, copyable, isSuffered } from './advice.js';
+import { begin, fold, h, link } from './elements.js';
+import { hostOf } from './words.js';
+
+// What a problem or a note is about, by its kind. The names of groups that are not ok are in `attention`.
+const ABOUT = {
+  'no-primary': 'attention',
+  'one-copy': 'attention',
+  unknown: 'attention',
+  'quorum-too-high': 'group',
+  'refuses-orders': 'group',
+  'failover-off': 'group',
+  observed: 'group',
+  'lost-writes': 'group',
+  'given-up': 'group',
+  'foreign-sentinel': 'group',
+  warning: 'group',
+  'host-down': 'host',
+  'drain-overdue': 'host',
+  drained: 'host',
+  'instance-down': 'instance',
+  quarantined: 'instance',
+  'rollout-stopped': 'instance',
+  'one-host': 'place',
+  'one-zone': 'place',
+  'many-requests': 'pool',
+};
+
+// Links to what a problem or a note is about, each with a reason where one is known.
+function subjects(status, { kind, names = [] }) {
+  if (/^(redis-)?cluster-/.test(kind)) return names.map((name) => [name, link('group', name)]);
+  switch (ABOUT[kind]) {
+    case 'attention':
+      return status.attention.filter((row) => row.health === kind).map((row) => [row.name, link('group', row.name), row.reason]);
+    case 'place':
+      return (status['one-place'] ?? [])
+        .filter((row) => (row.host !== '') === (kind === 'one-host'))
+        .map((row) => [row.group, link('group', row.group), row.host || row.zone]);
+    case 'group':
+    case 'host':
+    case 'pool':
+      return names.map((name) => [name, link(ABOUT[kind], name)]);
+    case 'instance':
+      return names.map((name) => [name, link('host', hostOf(name), name)]);
+    default:
+      return names.map((name) => [name, name]);
+  }
+}
+
+function line(key, one, about, text) {
+  // A problem has the only name in front, and a note within its text.
+  const [name, target] = about.length === 1 ? about[0] : [];
+  const linked = (words) => {
+    const at = name === undefined ? -1 : words.indexOf(name);
+    return at < 0 ? words : [words.slice(0, at), target, words.slice(at + name.length)];
+  };
+  const isInFront = one.what.endsWith(name);
+  const words = [h('b', null, isInFront ? linked(one.what) : one.what), ' ', isInFront ? text : linked(text)];
+  const row = ([key, link, why]) => h('li', { key }, link, why && ` ${why}`);
+  const list = () => {
+    const [shown, ...more] = begin(key, about, 20, Math.max(0, one.count - about.length));
+    return [h('ul', null, shown.map(row)), more];
+  };
+  return about.length > 1 ? fold(key, words, list) : words;
+}
+
+// The names are here: no command has to be typed for them.
+const withoutLists = (text) => text.replace(/: cfgserver status (one-copy|one-place|GROUP)$/, '');
+
+export function note(status, one) {
+  const key = `${one.kind} ${one.names?.[0] ?? one.text}`;
+  return h('li', { key }, line(key, one, subjects(status, one), withoutLists(one.text)));
+}
+
+export function problem(status, one) {
+  const about = subjects(status, one);
+  // There is one problem of each kind, but for certificates and keepers.
+  const key = `!${one.kind} ${/^(certificate|keeper-)/.test(one.kind) ? one.what + (one.names?.[0] ?? '') : ''}`;
+  const { words, command, name } = advice(one.kind, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
+  const same = `: ${['cfgserver', ...command, name ?? []].flat().join(' ')}`;
+  const text = withoutLists(one.text.endsWith(same) ? one.text.slice(0, -same.length) : one.text);
+  const more = h('a', { href: `manual/trouble#${one.kind}`, 'aria-label': `Manual on ${one.kind}` }, 'Manual');
+  return h(
+    'li',
+    { key, class: isSuffered(one) ? 'suffered' : 'served' },
+    h('div', null, h('b', { class: 'mark' }, isSuffered(one) ? '!! ' : '! '), line(key, one, about, text)),
+    h('p', { class: 'do' }, `${words} `, copyable(commandLine(status, command, name)), ' ', more),
+  );
+}

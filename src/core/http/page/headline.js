@@ -1,0 +1,68 @@
+// The band at the top. Red: clients suffer, or nothing is known. Amber: all are served, and something needs attention.
+
+import { isSuffered } from './advice.js';
+import { answers, contact, map, now, waitedFor } from './node.js';
+import { clockTime, count, span } from './words.js';
+
+// After so long without a reply the page says that the node is silent.
+const SILENT = 5_000;
+
+/** @typedef {{ level: string, words: string, line: string, title?: string }} Headline */
+
+/** @returns {Headline} */
+export function headline() {
+  const { value: status, error } = answers.get('v1/status') ?? {};
+  const isMapLate = contact.askedAt !== null && performance.now() - contact.askedAt > SILENT;
+  const isLate = isMapLate || waitedFor('v1/status') > SILENT;
+  const trouble = contact.trouble ?? (error && ['NOT ANSWERED by the node', error]);
+  if (contact.needsLogin)
+    return {
+      level: 'login',
+      words: 'LOGIN NEEDED',
+      line: 'A user of the node with the permission for CFG STATUS may see this page.',
+    };
+  if (!status) {
+    if (trouble) return { level: 'silent', words: trouble[0], line: trouble[1] };
+    const line = isLate ? 'No answer yet. If the browser asks for a login: users of the node have one.' : 'Loading';
+    return { level: '', words: 'cfgserver', line };
+  }
+  if (trouble || isLate) return withoutAnswer(status['time-ms'], trouble);
+  if (status.health === 'unknown') return withoutLeader();
+  const cluster = status.cluster ? `cluster ${status.cluster.slice(0, 8)}` : 'no cluster';
+  const up = status.nodes.filter((node) => !node.down).length;
+  const source = `${cluster}, ${up} of ${status.nodes.length} nodes up, ${clockTime(map.source['time-ms'])}`;
+  if (status.health === 'ok') return { level: 'ok', words: 'OK: nothing needs attention', line: source };
+  const briefs = firstBriefs(status.problems, 2);
+  const [title, line] = [`DEGRADED: ${briefs}`, `DEGRADED: ${briefs}; ${source}`];
+  const suffered = status.problems.filter(isSuffered);
+  if (suffered.length > 0) return { level: 'bad', words: suffering(status, suffered), line, title };
+  const isUnsure = status.problems.some(({ kind }) => kind === 'unknown' || kind === 'cluster-node-unknown');
+  return { level: 'warn', words: isUnsure ? 'Not all is known' : 'All clients are served', line, title };
+}
+
+function firstBriefs(problems, few) {
+  const briefs = problems.map((problem) => problem.brief);
+  return briefs.slice(0, few).join(', ') + (briefs.length > few ? `, ${briefs.length - few} more` : '');
+}
+
+function suffering(status, suffered) {
+  const unwritten = suffered.filter(({ kind }) => kind === 'no-primary' || kind === 'refuses-writes');
+  if (unwritten.length === 0) return firstBriefs(suffered, 1);
+  const groups = unwritten.reduce((sum, problem) => sum + problem.count, 0);
+  const name = unwritten[0].names?.[0] ?? status.attention[0]?.name;
+  return `${groups === 1 && name ? name : count(groups, 'group')} cannot be written`;
+}
+
+function withoutAnswer(at, trouble) {
+  const isArriving = contact.heardAt !== null && performance.now() - contact.heardAt <= SILENT;
+  const late = isArriving ? ['SLOW CONNECTION to the node', 'The next reply is arriving.'] : ['NO ANSWER from the node', ''];
+  const [words, why] = trouble || late;
+  return { level: 'silent', words, line: `The page shows what it knew at ${clockTime(at)}, ${span(now() - at)} ago. ${why}` };
+}
+
+function withoutLeader() {
+  const { node, 'time-ms': at, 'contact-ms': ms } = map.source;
+  const since = ms === null ? 'never heard one' : `heard it ${span(ms)} ago`;
+  const line = `Node ${node} ${since}, and shows what it knew at ${clockTime(at - (ms ?? 0))}. Another node may know more.`;
+  return { level: 'unknown', words: 'UNKNOWN: no leader', line };
+}

@@ -1,0 +1,177 @@
+// Asks the node again and again. The map is asked for every second, and says when anything else is worth asking for.
+
+import { FleetMap } from './map_model.js';
+
+const PAUSE = 1_000;
+const PAUSE_HIDDEN = 30_000;
+// The node may send nothing for so long.
+const PATIENCE = 15_000;
+// With more instances, the status is asked for less often, and with the first rows of its lists alone.
+const SMALL_FLEET = 1_000;
+const FIRST_ROWS = 21;
+// News of a large fleet may come all the time: what the node looks at every group for is asked for no more often than this.
+const LARGE_PAUSE = 3_000;
+const RETRY = 2_000;
+
+// The replies by their paths: `{ value, error, status }`.
+export const answers = new Map();
+export const map = new FleetMap();
+
+export const contact = {
+  answeredAt: null,
+  // When the request for the map went out that is not answered yet.
+  askedAt: null,
+  // When the last part of a reply arrived.
+  heardAt: null,
+  // Why there is no new picture: some words, and the reason.
+  trouble: null,
+  needsLogin: false,
+};
+
+const root = location.origin + location.pathname;
+const sleepers = new Set();
+// The requests besides that for the map which are not answered yet, and when each went out.
+const asked = new Map();
+
+// By the clock of the node: that of the browser may be wrong.
+export const now = () => (map.source ? map.source['time-ms'] + performance.now() - contact.answeredAt : Date.now());
+
+export const isLarge = () => map.instances > SMALL_FLEET;
+
+export const waitedFor = (key) => (asked.has(key) ? performance.now() - asked.get(key) : 0);
+
+// Ends the pauses between requests.
+export function wake() {
+  for (const resolve of [...sleepers]) resolve();
+}
+
+function pause(ms) {
+  return new Promise((resolve) => {
+    const end = () => {
+      sleepers.delete(end);
+      resolve();
+    };
+    sleepers.add(end);
+    if (ms !== Infinity) setTimeout(end, ms);
+  });
+}
+
+// A reply that arrives slowly is no silence: each part extends the time limit.
+async function receive(path) {
+  const limit = new AbortController();
+  let timer = null;
+  const extend = () => {
+    clearTimeout(timer);
+    // The browser may ask for a password first, and typing takes its time.
+    if (contact.answeredAt !== null) timer = setTimeout(() => limit.abort(), PATIENCE);
+  };
+  try {
+    extend();
+    const response = await fetch(root + path, { signal: limit.signal, cache: 'no-store' });
+    const parts = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let text = '';
+    for (;;) {
+      contact.heardAt = performance.now();
+      extend();
+      const { done, value } = await parts.read();
+      if (done) return { response, text };
+      text += value;
+    }
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+async function ask(path) {
+  const { response, text } = await receive(path);
+  let value;
+  try {
+    value = JSON.parse(text);
+  } catch {
+    value = { error: `the reply makes no sense (HTTP ${response.status})` };
+  }
+  return response.ok && !value.error
+    ? { value, status: response.status }
+    : { error: value.error ?? `HTTP ${response.status}`, status: response.status };
+}
+
+async function askForMap() {
+  contact.askedAt = performance.now();
+  const answer = await ask(`v1/map?since=${encodeURIComponent(map.picture)}`).catch(() => null);
+  contact.askedAt = null;
+  contact.needsLogin = answer?.status === 401;
+  if (!answer) contact.trouble = ['NO ANSWER from the node', 'It cannot be reached.'];
+  else contact.trouble = answer.error ? ['NOT ANSWERED by the node', answer.error] : null;
+  if (contact.trouble) return;
+  // Another cluster has this address now.
+  if (map.source && map.source.cluster !== answer.value.cluster) answers.clear();
+  contact.answeredAt = performance.now();
+  map.take(answer.value);
+}
+
+/**
+ * Something that a view needs.
+ * @typedef {object} Need
+ * @property {string} key Its place in `answers`, and its path unless that is given.
+ * @property {string} [path]
+ * @property {number} [every] It is asked for again after so many milliseconds,
+ * @property {*} [stamp] and when this is another one.
+ * @property {boolean} [isCostly] The node looks at every group for it.
+ * @property {boolean} [isKept] Its last value stays while the node gives no new one; whoever shows it says how old it is.
+ * @property {(value: *, known: *) => *} [merge] Makes the value from the reply and the value before.
+ */
+
+/** @returns {Need} */
+export function statusNeed(isWhole) {
+  const key = 'v1/status';
+  if (!isLarge()) return { key, every: 2_000, stamp: map.news, isKept: true };
+  const every = answers.get(key)?.value?.health === 'ok' ? 10_000 : 5_000;
+  return {
+    key,
+    path: isWhole ? key : `${key}?rows=${FIRST_ROWS}`,
+    every,
+    stamp: `${map.news} ${isWhole}`,
+    isCostly: true,
+    isKept: true,
+  };
+}
+
+// A user who may not see something stays so until the page is loaded again.
+function isDue({ key, every = Infinity, stamp, isCostly }) {
+  const known = answers.get(key);
+  if (!known) return true;
+  if (key !== 'v1/status' && (known.status === 401 || known.status === 403)) return false;
+  // The loop comes by about once a second.
+  const age = performance.now() - known.at + 100;
+  const mayPass = known.error && (known.status === undefined || known.status === 503);
+  if (known.stamp !== stamp && !(isCostly && isLarge() && age < LARGE_PAUSE)) return true;
+  return age >= (mayPass && (every === Infinity || key === 'v1/status') ? RETRY : every);
+}
+
+async function meet(need) {
+  const { key, path = key, stamp, isKept, merge = (value) => value } = need;
+  const at = performance.now();
+  const answer = await ask(path).catch(() => ({ error: 'no answer in time' }));
+  const known = answers.get(key)?.value;
+  const kept = isKept ? known : undefined;
+  answers.set(key, { ...answer, value: answer.value ? merge(answer.value, known) : kept, stamp, at });
+}
+
+// `needs` returns what is needed now besides the map, and `draw` is called after each reply.
+export async function follow(needs, draw) {
+  for (;;) {
+    await askForMap();
+    draw();
+    // Each by itself: a request that waits for a leader must not hold the others back.
+    for (const need of contact.trouble ? [] : needs()) {
+      if (asked.has(need.key) || !isDue(need)) continue;
+      asked.set(need.key, performance.now());
+      meet(need).finally(() => {
+        asked.delete(need.key);
+        draw();
+      });
+    }
+    // With a wrong password, the browser would ask for another one every time.
+    await pause(contact.needsLogin ? Infinity : document.hidden ? PAUSE_HIDDEN : PAUSE);
+  }
+}

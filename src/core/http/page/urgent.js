@@ -1,0 +1,60 @@
+// The lines below the band: each problem, the worst first; then what is under way.
+
+import { isSuffered } from './advice.js';
+import { h, link } from './elements.js';
+import { problem } from './findings.js';
+import { drainProgress, splitProgress, waits } from './fleet.js';
+import { address, count } from './words.js';
+
+// More of one sort are one line; the tables have them all.
+const LINES_OF_SORT = 2;
+
+export function urgent(answers, map, now) {
+  const status = answers.get('v1/status')?.value;
+  if (!status) return [];
+  const problems = [...status.problems].sort((one, other) => isSuffered(other) - isSuffered(one));
+  const work = underWay(status, answers.get('v1/changes')?.value, map, now);
+  if (problems.length + work.length === 0) return [];
+  const workLine = (line) => h('li', { class: 'work' }, h('div', null, line));
+  return [
+    h('h2', { class: 'unseen' }, problems.length > 0 ? 'Needs attention' : 'Under way'),
+    h(
+      'ul',
+      { class: 'findings' },
+      problems.map((one) => problem(status, one)),
+      work.map(workLine),
+    ),
+  ];
+}
+
+const few = (rows, line, several) => (rows.length > LINES_OF_SORT ? [several(rows.length)] : rows.map(line));
+
+function underWay(status, changes, map, now) {
+  const { drains = [], splits = [], groups = [], balance, 'redis-clusters': clusters = [] } = changes ?? {};
+  const failovers = map.moves.filter((move) => move.running && move.kind === 'failover');
+  const planned = map.moves.filter((move) => move.running && move.kind === 'planned');
+  const moves = (verb) => (move) => [link('group', move.name), ` ${verb} now: ${address(move.to)} becomes its primary`];
+  const givenUp = (status.regions ?? []).filter((region) => region['taken-over-by']);
+  return [
+    ...few(failovers, moves('fails over'), (number) => `${count(number, 'group')} fail over now`),
+    ...givenUp.map((region) => [
+      'region ',
+      link('region', region.name),
+      ` is given up: ${region['taken-over-by']} has taken over`,
+    ]),
+    ...few(planned, moves('moves'), (number) => `${count(number, 'primary')} move now`),
+    ...few(
+      drains,
+      (drain) => ['host ', link('host', drain.host), ' ', drainProgress(drain, now)],
+      (number) => `${count(number, 'host')} are drained`,
+    ),
+    ...few(splits, splitProgress, (number) => `${count(number, 'group')} are split`),
+    ...few(
+      clusters,
+      (row) => [link('group', row.name), `: ${row.work.join('; ')}`, waits(row)],
+      (number) => `${number} Redis Clusters change`,
+    ),
+    ...(balance ? [`primaries are spread over hosts: ${balance.left} left to move`] : []),
+    ...(groups.length > 0 ? [`instances change in ${count(groups.length, 'group')}`] : []),
+  ];
+}
