@@ -101,7 +101,7 @@ fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadOf, Reply> {
     let text = |name: &Bytes| String::from_utf8_lossy(name).into_owned();
     let one_of = |known: Vec<&str>, name: &Bytes| match text(name) {
         name if known.contains(&name.as_str()) => Ok(name),
-        name => Err(errors::unknown_object(&name, closest(&name, known.into_iter()))),
+        name => Err(errors::unknown_object(&name, closest(&name, known))),
     };
     let (kind, name) = words.split_first().ok_or_else(wrong_shape)?;
     Ok(match (kind.to_ascii_lowercase().as_slice(), name) {
