@@ -21,6 +21,7 @@ const TEMPLATE_CHECK_MS: u64 = 1_000;
 /// Time limit for the first lookup before the proxy is started with the saved addresses. Without the wait, a proxy with
 /// outdated addresses would be restarted at once.
 const FIRST_LOOKUP_LIMIT: Duration = Duration::from_millis(1_000);
+const COMPARE_AGAIN: Duration = Duration::from_millis(50);
 
 /// Whether the proxy and the hook have the newest table.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -78,9 +79,7 @@ impl Delivery {
     /// Applies changes until `stop` is cancelled, then stops the output.
     pub async fn run(mut self, mut output: ProxyOutput, stop: CancellationToken) {
         let delivering = async {
-            let mut following = self.board.following.subscribe();
-            let complete = following.wait_for(|following| following.complete);
-            let _ = tokio::time::timeout(FIRST_LOOKUP_LIMIT, complete).await;
+            let _ = tokio::time::timeout(FIRST_LOOKUP_LIMIT, self.first_lookups(&mut output)).await;
             self.start(&mut output).await;
             loop {
                 self.step(&mut output).await;
@@ -88,6 +87,22 @@ impl Delivery {
         };
         stop.run_until_cancelled(delivering).await;
         output.stop().await;
+    }
+
+    /// Waits for the addresses, and for the members by which a pool begins to follow the cluster's: after the start, that would cost
+    /// a restart.
+    async fn first_lookups(&mut self, output: &mut ProxyOutput) {
+        let mut following = self.board.following.subscribe();
+        let _ = following.wait_for(|following| following.complete).await;
+        loop {
+            let table = self.table.borrow_and_update().clone();
+            if !output.lacks_lookups(&table).await {
+                return;
+            }
+            publish(&self.board.needed, &output.needed());
+            // With a limit, because the address of a host name arrives without a new table.
+            let _ = tokio::time::timeout(COMPARE_AGAIN, self.table.changed()).await;
+        }
     }
 
     async fn start(&mut self, output: &mut ProxyOutput) {

@@ -38,10 +38,9 @@ fn the_clients_of_the_fleet_file_reach_bdrp_without_a_restart() {
     wait_until("the clients are listed", SOON, || {
         lists(&["10.1.0.0 rw", "10.1.0.1 rw", "10.9.0.7 r"])
     });
-    // Replicas for reads are known a moment later, and do take a restart.
-    let replica = format!("127.0.0.1:{}", group.members[1].port);
-    wait_until("the replica is listed", SOON, || {
-        std::fs::read_to_string(agent.file("live.yml")).is_ok_and(|text| text.contains(&replica))
+    // On a slow machine the proxy starts before its pool is compared, and is restarted for it.
+    wait_until("the proxy runs the pool of the cluster", SOON, || {
+        agent.status().0["delivering"]["outlet"]["pools"]["shop"]["runs"].is_u64()
     });
     let child = |agent: &Agent| agent.wait_up_to_date()["delivering"]["outlet"]["child"]["pid"].clone();
     let before = child(&agent);

@@ -118,6 +118,15 @@ impl ProxyOutput {
         self.proxy.as_ref()?.report()
     }
 
+    /// Compares the pools of the file with those of a table, before the start. Returns whether one of them needs more lookups:
+    /// [`ProxyOutput::needed`] has them then.
+    pub async fn lacks_lookups(&mut self, table: &Table) -> bool {
+        let Some(proxy) = &mut self.proxy else { return false };
+        proxy.resolve_hosts().await;
+        proxy.follow_pools(table);
+        proxy.pools.lacks_lookups
+    }
+
     /// Applies the first table. A proxy that the agent runs is started in any case: with its last file when a new one
     /// cannot be written.
     pub async fn start(&mut self, table: &Table) -> Outcome {

@@ -43,6 +43,8 @@ pub(super) struct FollowedPools {
     pub(super) permission_is_over: bool,
     /// Groups whose members must be known before a pool can begin to follow.
     compared: BTreeSet<String>,
+    /// A pool cannot begin to follow before lookups have ended.
+    pub(super) lacks_lookups: bool,
     /// Pool of the file -> the version that the proxy runs, and the id of its ring.
     running: BTreeMap<String, (Revision, String)>,
     status: BTreeMap<String, PoolStatus>,
@@ -70,6 +72,7 @@ impl FollowedPools {
             saved,
             held: BTreeMap::new(),
             compared: BTreeSet::new(),
+            lacks_lookups: false,
             running: BTreeMap::new(),
             status: BTreeMap::new(),
         }
@@ -98,6 +101,7 @@ impl FollowedPools {
         let before = (self.saved.clone(), std::mem::take(&mut self.held));
         let present_file = present.unwrap_or(source);
         self.compared.clear();
+        self.lacks_lookups = false;
         let mut status = BTreeMap::new();
         for pool in source.pools() {
             let Some(name) = self.names.followed_by(pool) else {
@@ -109,6 +113,7 @@ impl FollowedPools {
                 self.take_over(pool, newest, source, present_file, table, permitted)
                     .err()
             });
+            self.lacks_lookups |= matches!(hold, Some(Hold::Compares));
             if let (Some(_), Some(newest), Some(known)) = (&hold, newest, self.saved.pools.get_mut(pool)) {
                 known.take_clients(newest);
             }
