@@ -132,9 +132,22 @@ pub struct KnownClusters {
     seen: BTreeMap<RedisClusterName, (Arc<ClusterPicture>, ClusterSightings)>,
     /// What the other nodes of cfgserver miss, while this one leads.
     pub witnesses: Witnesses,
+    /// The last turn that was given for counting keys.
+    last_count: Option<Instant>,
 }
 
 impl KnownClusters {
+    /// Counting the keys of a Redis Cluster slot by slot takes 16,384 requests: a hundred at once would take 500 MiB.
+    const COUNTS_APART_MS: Age = 4_000;
+
+    /// Reserves the next turn for counting the keys of one Redis Cluster, and returns when it begins.
+    pub fn turn_to_count(&mut self, now: Instant) -> Instant {
+        let turn = self
+            .last_count
+            .map_or(now, |last| last.plus(Self::COUNTS_APART_MS).max(now));
+        *self.last_count.insert(turn)
+    }
+
     pub fn put(&mut self, name: &RedisClusterName, picture: Arc<ClusterPicture>, sightings: ClusterSightings) {
         self.seen.insert(name.clone(), (picture, sightings));
     }

@@ -96,3 +96,11 @@ fn a_spare_is_chosen_or_each_is_named_with_its_reason() {
         choose_spare(&bench.scene(), shard, &id(4)).map_or_else(|why| why, |spare| spare.to_string())
     });
 }
+
+#[test]
+fn redis_clusters_count_their_keys_one_after_the_other() {
+    let mut known = super::KnownClusters::default();
+    let at = |ms| crate::core::model::Instant::default().plus(ms);
+    let turns = [0, 0, 1_000, 60_000].map(|ms| known.turn_to_count(at(ms)));
+    assert_eq!(turns, [0, 4_000, 8_000, 60_000].map(at));
+}

@@ -20,12 +20,24 @@ struct Surveyed {
 }
 
 #[derive(Default)]
-pub(super) struct Survey(BTreeMap<ClusterNodeId, Surveyed>);
+pub(super) struct Survey {
+    primaries: BTreeMap<ClusterNodeId, Surveyed>,
+    /// When it is the turn of this Redis Cluster to count slot by slot.
+    turn: Option<Instant>,
+}
+
+/// Whether the slots of a primary must be counted one by one.
+fn is_counted(node: &PictureNode) -> bool {
+    node.facts()
+        .is_some_and(|facts| facts.keys > 0 && !facts.release.has_slot_stats())
+}
 
 impl Survey {
     fn is_due(&self, id: &ClusterNodeId, node: &PictureNode, now: Instant) -> bool {
         let Some(facts) = node.facts() else { return false };
-        let Some(last) = self.0.get(id) else { return true };
+        let Some(last) = self.primaries.get(id) else {
+            return true;
+        };
         let has_changed = last.slots != node.slots.count() || last.keys.abs_diff(facts.keys) > last.keys / 4;
         let every_ms = match facts.release.has_slot_stats() {
             _ if has_changed => CHANGED_EVERY_MS,
@@ -39,10 +51,17 @@ impl Survey {
     pub(super) async fn renew(&mut self, context: &dyn LeaderContext, config: &GroupConfig, picture: &ClusterPicture) {
         let kept = &KeptLinks::default();
         let calls = Calls { context, config, kept };
-        let due = picture
-            .primaries()
-            .filter(|(_, id, node)| self.is_due(id, node, picture.at));
-        let asked = due.filter_map(|(_, id, node)| {
+        let due = picture.primaries();
+        let mut due = Vec::from_iter(due.filter(|(_, id, node)| self.is_due(id, node, picture.at)));
+        let reserved = self.turn.take();
+        if due.iter().any(|(.., node)| is_counted(node)) {
+            let turn = reserved.unwrap_or_else(|| context.redis_clusters().turn_to_count(picture.at));
+            if picture.at < turn {
+                self.turn = Some(turn);
+                due.retain(|(.., node)| !is_counted(node));
+            }
+        }
+        let asked = due.into_iter().filter_map(|(_, id, node)| {
             let facts = node.facts()?;
             Some(async move {
                 let found = match facts.keys {
@@ -54,12 +73,12 @@ impl Survey {
             })
         });
         let asked: Vec<(ClusterNodeId, Surveyed)> = all(asked).await;
-        self.0.extend(asked);
-        self.0.retain(|id, _| picture.is_primary(id));
+        self.primaries.extend(asked);
+        self.primaries.retain(|id, _| picture.is_primary(id));
     }
 
     pub(super) fn found(&self) -> BTreeMap<ClusterNodeId, NotableSlots> {
-        let all = self.0.iter();
+        let all = self.primaries.iter();
         all.filter_map(|(id, surveyed)| Some((id.clone(), surveyed.found?)))
             .collect()
     }
