@@ -8,12 +8,9 @@ use super::hosts::HostParts;
 use super::judge::{is_ok, judge};
 use super::places::Places;
 use super::regions::RegionParts;
-use super::{GroupHealth, GroupRow, Sources};
+use super::{GroupHealth, GroupRow, PART_GROUPS, Sources};
 use crate::core::model::{Address, Group, Role, Sighting, Verdict, Work};
 use crate::core::state::{Regions, Zones};
-
-/// Number of groups in one part of the work.
-const PART_GROUPS: usize = 50;
 
 /// What is gathered from some groups.
 #[derive(Default)]
@@ -51,13 +48,12 @@ impl<'a> Gathered<'a> {
         let mut parts: Vec<Self> = chunks.clone().map(|_| Self::default()).collect();
         let works = parts.iter_mut().zip(chunks).map(|(part, groups)| {
             let look = move || {
-                let seen = sources.sightings.of_groups(groups);
-                for (group, seen) in groups.iter().zip(&seen) {
+                sources.each_of(groups, |group, seen| {
                     part.add(sources, zones, electorate, group, seen);
                     if let Some(regions) = regions {
                         part.regions.add(sources, regions, group, seen);
                     }
-                }
+                });
             };
             Box::new(look) as Work<'_>
         });

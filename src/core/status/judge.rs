@@ -91,22 +91,27 @@ fn describe(
     }
 }
 
+/// The health of a group whose primary is not known to serve clients; `None` if it does.
+pub(super) fn without_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<GroupHealth> {
+    let primary = seen.get(&group.primary);
+    if group.outage.is_some() || primary.and_then(down_since).is_some() {
+        return Some(GroupHealth::NoPrimary);
+    }
+    if !primary.is_some_and(|sighting| sighting.verdict == Verdict::Up) {
+        return Some(GroupHealth::Unknown);
+    }
+    // Lookups do not name it.
+    group.unproven.then_some(GroupHealth::NoPrimary)
+}
+
 fn health(
     sources: &Sources<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     can_fail_over: impl FnOnce() -> bool,
 ) -> GroupHealth {
-    let primary = seen.get(&group.primary);
-    if group.outage.is_some() || primary.and_then(down_since).is_some() {
-        return GroupHealth::NoPrimary;
-    }
-    if !primary.is_some_and(|sighting| sighting.verdict == Verdict::Up) {
-        return GroupHealth::Unknown;
-    }
-    // Lookups do not name it.
-    if group.unproven {
-        return GroupHealth::NoPrimary;
+    if let Some(health) = without_primary(group, seen) {
+        return health;
     }
     if can_fail_over() || is_alone_on_purpose(sources.state, group) {
         GroupHealth::Ok

@@ -45,6 +45,7 @@ mod whole;
 mod write_refusals;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::core::api::NodeStatus;
 use crate::core::model::{Address, Group, Instant, Sighting, Sightings, Times};
@@ -81,7 +82,23 @@ pub struct Sources<'a> {
     pub names_users: bool,
 }
 
-impl Sources<'_> {
+/// The sightings are locked for so many groups at a time.
+const PART_GROUPS: usize = 50;
+
+impl<'a> Sources<'a> {
+    /// Visits all groups in the order of their names, each with what the node sees of its members.
+    fn each_group(&self, mut visit: impl FnMut(&'a Group, &BTreeMap<Address, Sighting>)) {
+        for part in Vec::from_iter(self.state.groups_by_name()).chunks(PART_GROUPS) {
+            self.each_of(part, &mut visit);
+        }
+    }
+
+    fn each_of(&self, part: &[&'a Arc<Group>], mut visit: impl FnMut(&'a Group, &BTreeMap<Address, Sighting>)) {
+        for (group, seen) in part.iter().zip(self.sightings.of_groups(part)) {
+            visit(group, &seen);
+        }
+    }
+
     fn seen(&self, group: &Group) -> BTreeMap<Address, Sighting> {
         self.sightings.of_members(group)
     }

@@ -29,6 +29,10 @@ pub(super) struct Orders<'a> {
     pub(super) was_sent: AtomicBool,
 }
 
+fn of_words(words: Vec<String>) -> Request {
+    words.into_iter().map(Bytes::from).collect()
+}
+
 impl Orders<'_> {
     fn login(&self, address: Address) -> InstanceLogin {
         InstanceLogin::new(address, self.config)
@@ -80,8 +84,7 @@ impl Orders<'_> {
             }
             _ => Admission::default(),
         };
-        let words = |words: &Vec<String>| words.iter().cloned().map(Bytes::from).collect::<Request>();
-        let admitted: Vec<Request> = admission.requests.iter().map(words).collect();
+        let admitted: Vec<Request> = admission.requests.iter().cloned().map(of_words).collect();
         let saved = admission.saves_users.then(|| request(["ACL", "SAVE"]));
         // Each on a connection of its own: a new password ends the login of the one before.
         for requests in [admitted, Vec::from_iter(saved)]
@@ -97,7 +100,7 @@ impl Orders<'_> {
         if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
             self.empty_files(order).await;
         }
-        match self.send(order, &[words(&order.kind.words())]).await {
+        match self.send(order, &[of_words(order.kind.words())]).await {
             Ok(()) if order.kind == OrderKind::Reset => {
                 self.empty_files(order).await;
                 Ok(())
@@ -116,7 +119,7 @@ impl Orders<'_> {
     /// slots of other nodes. A node that refuses this is used all the same: `close` lists such keys.
     async fn empty_files(&self, order: &ClusterOrder) {
         for kind in [OrderKind::SaveEmpty, OrderKind::RewriteEmpty] {
-            let words = Request::from_iter(kind.words().into_iter().map(Bytes::from));
+            let words = of_words(kind.words());
             if let Err(OrderError::Refused(error)) = self.send(&ClusterOrder { kind, ..order.clone() }, &[words]).await
             {
                 warn!(target: "cfgserver::control", address = %order.address, error, "its files may still have former keys");

@@ -12,8 +12,6 @@ use crate::core::status::{MemoryUse, Sources, fleet_size};
 
 /// Further hosts have no curve, only their present load.
 const HOSTS_WITH_HOUR: usize = 2_000;
-/// The sightings are locked for so many groups at a time.
-const PART_GROUPS: usize = 50;
 /// A rate over less time says little.
 const RATE_MS_MIN: Age = 1_000;
 
@@ -85,15 +83,13 @@ impl Loads {
             hosts: BTreeMap::new(),
         };
         let mut groups = BTreeMap::new();
-        for some in Vec::from_iter(sources.state.groups_by_name()).chunks(PART_GROUPS) {
-            for (group, seen) in some.iter().zip(sources.sightings.of_groups(some)) {
-                for (address, sighting) in &seen {
-                    let info = sighting.facts.as_deref().zip(sighting.facts_at);
-                    let load = sample.take(*address, info, sighting.locked || sighting.verdict.is_down());
-                    groups.extend((*address == group.primary).then_some((group.id, load)));
-                }
+        sources.each_group(|group, seen| {
+            for (address, sighting) in seen {
+                let info = sighting.facts.as_deref().zip(sighting.facts_at);
+                let load = sample.take(*address, info, sighting.locked || sighting.verdict.is_down());
+                groups.extend((*address == group.primary).then_some((group.id, load)));
             }
-        }
+        });
         let mut clusters = BTreeMap::new();
         for cluster in sources.state.redis_clusters() {
             let Some(picture) = sources.sightings.redis_cluster(&cluster.name) else {

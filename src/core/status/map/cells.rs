@@ -7,11 +7,9 @@ use serde::{Serialize, Serializer};
 
 use crate::core::model::{Address, ClusterPicture, Group, RedisCluster, ShardNumber, Sighting, Verdict, is_default};
 use crate::core::state::{Regions, State, Zones};
+use crate::core::status::judge::without_primary;
 use crate::core::status::write_refusals::write_refusals;
-use crate::core::status::{Sources, down_since};
-
-/// The sightings are locked for so many groups at a time.
-const PART_GROUPS: usize = 50;
+use crate::core::status::{GroupHealth, Sources, down_since};
 
 #[derive(Serialize)]
 pub(super) struct MapHost<'a> {
@@ -39,7 +37,7 @@ enum CellState {
     Primary,
     /// A primary that is up, and refuses writes.
     Refusing,
-    /// A primary that is down.
+    /// A primary that is down, or that lookups do not name.
     Lost,
     Replica,
     Bridge,
@@ -75,16 +73,10 @@ impl Serialize for Cell<'_> {
 
 pub(super) fn hosts<'a>(sources: &Sources<'a>) -> BTreeMap<IpAddr, MapHost<'a>> {
     let (state, mut cells) = (sources.state, Vec::new());
-    for some in Vec::from_iter(state.groups_by_name()).chunks(PART_GROUPS) {
-        for (group, seen) in some.iter().zip(sources.sightings.of_groups(some)) {
-            cells.extend(
-                group
-                    .members
-                    .keys()
-                    .map(|address| member(sources, group, *address, &seen)),
-            );
-        }
-    }
+    sources.each_group(|group, seen| {
+        let members = group.members.keys();
+        cells.extend(members.map(|address| member(sources, group, *address, seen)));
+    });
     for cluster in state.redis_clusters() {
         let picture = sources.sightings.redis_cluster(&cluster.name);
         cells.extend(nodes(cluster, &picture.unwrap_or_default()));
@@ -116,7 +108,7 @@ fn member<'a>(
     let is_up = sighting.is_some_and(|sighting| sighting.verdict == Verdict::Up);
     let is_copy = facts.is_some_and(|facts| facts.is_receiving() && group.is_linked(facts, facts_of));
     let state = match is_primary {
-        true if is_down || group.outage.is_some() => CellState::Lost,
+        true if without_primary(group, seen) == Some(GroupHealth::NoPrimary) => CellState::Lost,
         false if is_down => CellState::Down,
         _ if !is_up => CellState::Unknown,
         true if write_refusals(sources, group, seen).is_empty() => CellState::Primary,
