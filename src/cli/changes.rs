@@ -6,8 +6,8 @@ use crate::cli::nodes::{Asking, Changing, NodesLine, OperatorLine, ask, nodes, o
 use crate::cli::{Invocation, UsageError, Variables};
 use crate::core::model::Age;
 use crate::tools::changes::{
-    self, ChangesWanted, CloseOptions, DrainOptions, DrainedHosts, Printing, PromoteOptions, RecoverOptions,
-    ReplaceOptions, ReshardOptions, SwitchOptions, TakeoverOptions, time,
+    self, ChangesWanted, CloseOptions, DrainOptions, DrainedHosts, MoveOptions, Printing, PromoteOptions,
+    RecoverOptions, ReplaceOptions, ReshardOptions, SwitchOptions, TakeoverOptions, time,
 };
 use crate::tools::fleet_file::{self, ApplyOptions, PlanOptions};
 use crate::tools::status::{self, About, StatusOptions};
@@ -120,6 +120,7 @@ Regions are data centres, with names for their zones in the fleet file. One has 
   cfgserver region                                # how far behind each region is, and what it could take over
   cfgserver region switch nj --check              # what would move, and what speaks against it
   cfgserver region switch nj --pool sigma --yes   # a planned switch loses no write
+  cfgserver region home                           # every pool with a home in the fleet file returns there
   cfgserver region takeover nj                    # after the loss of a region: shows what is lost, and asks
 
 Exit codes: 0 done, 2 something is left to do, 1 refused or failed, 64 invalid command line.";
@@ -140,6 +141,8 @@ pub(super) struct RegionLine {
 enum RegionVerb {
     /// Move primaries to another region while both are well; no write is lost
     Switch(Box<Changing<SwitchOptions>>),
+    /// Move the primaries of each pool to its home region; no write is lost
+    Home(Box<Changing<MoveOptions>>),
     /// Promote the replicas of a region after the loss of another one
     Takeover(Box<Changing<TakeoverOptions>>),
 }
@@ -156,6 +159,7 @@ pub(super) fn read_region(line: RegionLine, variables: Variables) -> Result<Invo
             Ok(ask(nodes, move |nodes| status::run(&options, nodes)))
         }
         Some(RegionVerb::Switch(line)) => line.read(variables, changes::switch),
+        Some(RegionVerb::Home(line)) => line.read(variables, changes::go_home),
         Some(RegionVerb::Takeover(line)) => line.read(variables, changes::take_over),
     }
 }

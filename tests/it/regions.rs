@@ -112,3 +112,51 @@ fn a_region_that_is_lost_is_taken_over_when_an_operator_says_so() {
     assert_eq!(primary(&node, "orders-0"), WEST);
     assert_eq!(its.call(&["GET", "k"]).text(), "v");
 }
+
+#[test]
+fn each_pool_returns_to_its_home_by_one_command_or_by_a_failover() {
+    let Some(lab) = Lab::open() else { return };
+    let groups = [pair(&lab, EAST, WEST), pair(&lab, EAST, WEST)];
+    let node = in_regions(&lab, &groups.each_ref().map(<[Redis; 2]>::each_ref).each_ref());
+    let (code, text) = region(&node, &["home", "--yes"]);
+    assert!(code == 1 && text.contains("no pool has a home"), "{code} {text}");
+    let pool = |home: &str, group: &str| {
+        format!("[pools.carts-{home}]\nhome = \"{home}\"\nservers = [{{ name = \"s1\", group = \"{group}\" }}]\n")
+    };
+    let zones = format!("[zones]\neast = \"{EAST}/32\"\nwest = \"{WEST}/32\"\n");
+    node.apply_fleet(
+        &[
+            zones,
+            REGIONS.to_owned(),
+            pool("bj", "orders-0"),
+            pool("nj", "orders-1"),
+        ]
+        .concat(),
+    );
+    let primaries = || ["orders-0", "orders-1"].map(|group| primary(&node, group));
+    let (_, table) = region(&node, &[]);
+    assert!(table.contains("1 group is away from nj"), "{table}");
+
+    // Both are away now, and return in opposite directions.
+    let (code, text) = region(&node, &["switch", "nj", "--pool", "carts-bj", "--yes"]);
+    assert_eq!(code, 0, "{text}");
+    wait_until("the old primary follows", SOON, || {
+        region(&node, &["home", "--check"]).1.contains("2 groups move")
+    });
+    groups[0][1].call(&["SET", "last", "write"]);
+    let (code, text) = region(&node, &["home", "--yes"]);
+    assert_eq!((code, primaries()), (0, [EAST, WEST].map(str::to_owned)), "{text}");
+    assert_eq!(groups[0][0].call(&["GET", "last"]).text(), "write");
+    assert_eq!(region(&node, &["home"]), (0, "all primaries are at home\n".to_owned()));
+
+    wait_until("the switch away is possible", SOON, || {
+        region(&node, &["switch", "bj", "--yes"]).0 == 0
+    });
+    assert_eq!(primaries(), [EAST, EAST]);
+    assert!(node.call(&["CFG", "STATUS"]).text().contains("away-from-home"));
+    wait_until("a failover by an operator leads home", FAILOVER, || {
+        let is_home = primaries() == [EAST, WEST];
+        _ = is_home || node.call(&["SENTINEL", "FAILOVER", "orders-1"]).is_ok();
+        is_home
+    });
+}

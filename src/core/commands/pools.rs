@@ -53,6 +53,8 @@ pub(super) fn pool(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<E
     ]);
     let requests = Some(pool.config.requests_per_second).filter(|number| *number > 0);
     fields.extend(requests.map(|most| ("requests-per-second", number(most))));
+    let home = Some(pool.config.home.as_str()).filter(|home| !home.is_empty());
+    fields.extend(home.map(|home| ("home", Reply::bulk(home))));
     let server = |server: &TopologyServer| {
         let mut fields = vec![
             ("name", Reply::bulk(server.name.as_str())),

@@ -12,13 +12,13 @@ use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
 use crate::core::view::View;
 
-/// `SWITCH <region> ...|TAKEOVER <region> LOST <region> ...`
+/// `SWITCH <region> ...|HOME ...|TAKEOVER <region> LOST <region> ...`
 pub(super) fn region(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     known_user(session)?;
-    let (verb, to) = (&args[2], text(&args[3]));
-    let request = match verb.to_ascii_lowercase().as_slice() {
-        b"switch" => PlannedRequest::RegionSwitch(switch(to, &args[4..])?),
-        b"takeover" => PlannedRequest::RegionTakeover(takeover(to, &args[4..])?),
+    let request = match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
+        (b"switch", [to, words @ ..]) => PlannedRequest::RegionSwitch(switch(Some(text(to)), words)?),
+        (b"home", words) => PlannedRequest::RegionSwitch(switch(None, words)?),
+        (b"takeover", [to, words @ ..]) => PlannedRequest::RegionTakeover(takeover(text(to), words)?),
         _ => return Err(malformed()),
     };
     Ok(ask_for(session, request))
@@ -32,10 +32,11 @@ fn text(word: &Bytes) -> String {
     String::from_utf8_lossy(word).into_owned()
 }
 
-/// `[POOL <pool>] [GROUP <group>] [PARTLY] [CHECK] [REASON <text>]`, the first two any number of times.
-fn switch(to: String, words: &[Bytes]) -> Result<SwitchRequest, Reply> {
+/// `[POOL <pool>] [GROUP <group>] [PARTLY] [CHECK] [REASON <text>]`, the first two any number of times. Without a region: home.
+fn switch(to: Option<String>, words: &[Bytes]) -> Result<SwitchRequest, Reply> {
     let mut request = SwitchRequest {
-        to,
+        home: to.is_none(),
+        to: to.unwrap_or_default(),
         ..SwitchRequest::default()
     };
     let mut words = words.iter();

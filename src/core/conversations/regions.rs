@@ -1,4 +1,4 @@
-//! `CFG REGION SWITCH` and `TAKEOVER` on the leader: checks them, and puts what is wanted into the log.
+//! `CFG REGION SWITCH`, `HOME` and `TAKEOVER` on the leader: checks them, and puts what is wanted into the log.
 
 use tracing::info;
 
@@ -45,7 +45,8 @@ pub(super) async fn switch(
         }
         let change = PlannedWorkChange::Wish { groups };
         if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
-            let (moves, to, reason) = (plan.moves, &request.to, &request.reason);
+            let (moves, reason) = (plan.moves, &request.reason);
+            let to = if request.home { "home" } else { &request.to };
             info!(target: "cfgserver::control", revision, moves, to, reason, "primaries move to another region");
             return WriteReply::document(&plan);
         }
@@ -57,15 +58,16 @@ fn moving(state: &State, request: &SwitchRequest) -> Vec<InstanceLogin> {
     let Some(regions) = Regions::of(state) else {
         return Vec::new();
     };
-    let moving = state
-        .groups()
-        .filter(|group| regions.of_ip(group.primary.ip) != request.to && request.is_about(state, group));
-    let asked = moving.flat_map(|group| {
-        let is_asked =
-            |login: &InstanceLogin| login.address == group.primary || regions.of_ip(login.address.ip) == request.to;
-        logins(group).into_iter().filter(is_asked).collect::<Vec<_>>()
-    });
-    asked.collect()
+    let mut asked = Vec::new();
+    for group in state.groups() {
+        let to = request.region_for(state, group);
+        let Some(to) = to.filter(|to| regions.of_ip(group.primary.ip) != *to) else {
+            continue;
+        };
+        let is_asked = |login: &InstanceLogin| login.address == group.primary || regions.of_ip(login.address.ip) == to;
+        asked.extend(logins(group).into_iter().filter(is_asked));
+    }
+    asked
 }
 
 /// Lets groups leave a region that is lost.

@@ -15,6 +15,7 @@ mod compare;
 mod effects;
 mod form;
 mod groups;
+mod homes;
 mod instances;
 mod known;
 mod newcomers;

@@ -59,6 +59,7 @@ pub fn differences(before: &PoolConfig, after: &PoolConfig) -> Vec<ValueChange> 
         number => number.to_string(),
     });
     value("requests-per-second", from, to);
+    value("home", before.home.clone(), after.home.clone());
     let clients = |config: &PoolConfig| {
         config
             .clients

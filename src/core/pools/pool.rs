@@ -65,14 +65,14 @@ impl Pool {
         }
     }
 
-    /// The pool with another number of requests, if nothing else differs: no proxy needs a new document for that.
-    pub(in crate::core) fn with_requests_of(&self, config: &Arc<PoolConfig>) -> Option<Self> {
-        let requests_per_second = config.requests_per_second;
+    /// The pool with another number of requests or another home, if nothing else differs: no proxy needs a new document for that.
+    pub(in crate::core) fn with_same_document(&self, config: &Arc<PoolConfig>) -> Option<Self> {
         let changed = PoolConfig {
-            requests_per_second,
+            requests_per_second: config.requests_per_second,
+            home: config.home.clone(),
             ..PoolConfig::clone(&self.config)
         };
-        let differs_in_it_alone = self.config.requests_per_second != requests_per_second && changed == **config;
+        let differs_in_it_alone = self.config != *config && changed == **config;
         differs_in_it_alone.then(|| Self {
             config: config.clone(),
             ..self.clone()
@@ -154,6 +154,9 @@ pub struct PoolConfig {
     /// Which clients its proxies serve, where they can refuse others.
     #[serde(skip_serializing_if = "Clients::is_empty")]
     pub clients: Clients,
+    /// The region in which its primaries belong; empty if it has none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub home: String,
     #[serde(skip)]
     ring: Lazy<Ring>,
 }
@@ -382,11 +385,11 @@ mod tests {
         let pool = Pool::new(PoolName::new("p").unwrap(), Arc::new(config(&[("a", 1)])), 7);
         let mut limited = config(&[("a", 1)]);
         limited.requests_per_second = 50_000;
-        let after = pool.with_requests_of(&Arc::new(limited.clone())).unwrap();
+        let after = pool.with_same_document(&Arc::new(limited.clone())).unwrap();
         assert_eq!((after.version, after.changed, &*after.config), (7, 7, &limited));
-        assert_eq!(after.with_requests_of(&after.config), None);
+        assert_eq!(after.with_same_document(&after.config), None);
         limited.servers[0].weight = 2;
-        assert_eq!(pool.with_requests_of(&Arc::new(limited)), None);
+        assert_eq!(pool.with_same_document(&Arc::new(limited)), None);
     }
 
     #[test]

@@ -86,7 +86,7 @@ impl Entry {
 /// | 5 | [`PoolConfig::clients`](crate::core::pools::PoolConfig::clients) |
 /// | 5 | [`Group::histories`](crate::core::model::Group::histories); lost writes of two instances beside one switch; primaries in [`Group::given_up`](crate::core::model::Group::given_up); [`Entry::date`] |
 /// | 5 | [`PoolConfig::requests_per_second`](crate::core::pools::PoolConfig::requests_per_second) |
-/// | 5 | [`Command::RedisCluster`] |
+/// | 5 | [`Command::RedisCluster`], [`PoolConfig::home`](crate::core::pools::PoolConfig::home) |
 pub const LEVEL: u32 = 5;
 /// From this level on nodes keep where a switch has left the history of the former primary, and what was lost.
 pub const FORKS_LEVEL: u32 = 4;

@@ -63,7 +63,8 @@ impl FleetChange {
         let changed = self.settings.values().flat_map(|own| &own.settings);
         let settings = own.flat_map(|own| &own.settings).chain(changed);
         let configs = || self.pools.values().filter_map(|pool| pool.config.as_ref());
-        let limits = configs().any(|config| config.requests_per_second > 0 || !config.clients.is_empty());
+        let limits = configs()
+            .any(|config| config.requests_per_second > 0 || !config.clients.is_empty() || !config.home.is_empty());
         let splits = !self.splits.is_empty() || configs().any(|config| !config.parts.is_empty());
         let regions = self.file.as_ref().is_some_and(|file| !file.regions.is_empty());
         let least = match (limits, splits, regions) {
@@ -115,7 +116,7 @@ pub struct PoolChange {
 
 /// From this level on all nodes know regions.
 pub(super) const REGIONS_LEVEL: u32 = 4;
-/// From this level on all nodes keep [`PoolConfig::requests_per_second`] and [`PoolConfig::clients`].
+/// From this level on all nodes keep [`PoolConfig::requests_per_second`], [`PoolConfig::clients`] and [`PoolConfig::home`].
 const POOL_LIMITS_LEVEL: u32 = 5;
 /// From this level on all nodes keep [`AppliedGroup::observed`].
 pub(super) const OBSERVED_LEVEL: u32 = 4;
@@ -281,7 +282,7 @@ fn put_pool(change: &mut Change<'_>, name: &PoolName, wanted: &PoolChange) -> Re
     change.put_pool(match present {
         Some(pool) => {
             // After a restore, the version shows that a file was applied.
-            let limited = pool.with_requests_of(&config);
+            let limited = pool.with_same_document(&config);
             let limited = limited.filter(|_| !change.state.is_from_backup(&pool));
             limited.unwrap_or_else(|| pool.configured(config, revision))
         }

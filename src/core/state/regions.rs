@@ -1,8 +1,9 @@
 //! The regions of the fleet file: names for zones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use crate::core::model::GroupName;
 use crate::core::pools::RegionNetworks;
 use crate::core::state::{State, Zones};
 
@@ -19,6 +20,19 @@ impl<'a> Regions<'a> {
         let regions = &state.header().fleet.as_ref()?.regions;
         let zones = Zones::of(state);
         (!regions.is_empty()).then_some(Self { zones, regions })
+    }
+
+    /// The regions of a fleet, if `wanted` is one of them.
+    pub fn with(state: &'a State, wanted: &str) -> Result<Self, String> {
+        let Some(regions) = Self::of(state) else {
+            return Err("the fleet has no regions: name them in the fleet file, under [regions]".to_owned());
+        };
+        let names: BTreeSet<&str> = regions.names().collect();
+        if names.contains(wanted) {
+            return Ok(regions);
+        }
+        let names: Vec<&str> = names.into_iter().collect();
+        Err(format!("there is no region {wanted}, but {}", names.join(", ")))
     }
 
     /// The names of all regions, also of zones that are one by themselves. A name can come twice.
@@ -48,5 +62,20 @@ impl<'a> Regions<'a> {
         let mut regions = self.regions.iter();
         let region = regions.find(|(_, zones)| zones.iter().any(|known| known == zone));
         region.map_or(zone, |(name, _)| name)
+    }
+}
+
+impl State {
+    /// The homes of the pools that use a group. `plan` refuses different ones.
+    pub fn homes_of(&self, group: &GroupName) -> impl Iterator<Item = &str> + use<'_> {
+        let pools = self.pools_of(group).iter().filter_map(|pool| self.pool(pool.as_str()));
+        pools
+            .map(|pool| pool.config.home.as_str())
+            .filter(|home| !home.is_empty())
+    }
+
+    /// The region in which the primary of a group belongs.
+    pub fn home_of(&self, group: &GroupName) -> Option<&str> {
+        self.homes_of(group).next()
     }
 }

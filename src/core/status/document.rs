@@ -294,6 +294,9 @@ pub struct RegionRow {
     pub elsewhere: u64,
     /// How many of them have a good copy here.
     pub ready: u64,
+    /// Groups that are at home here, and have their primary elsewhere.
+    #[serde(skip_serializing_if = "is_default")]
+    pub away: u64,
     /// What the replica lacks that is furthest behind, in bytes.
     pub behind_bytes: u64,
     /// The group of that replica; empty if none lacks anything.

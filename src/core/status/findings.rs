@@ -363,7 +363,7 @@ fn decided(sources: &Sources<'_>, names: &[&GroupName], option: &str) -> String 
 }
 
 /// `orders-17`, or `12 groups`.
-fn subject(names: &[&GroupName]) -> String {
+pub(super) fn subject(names: &[&GroupName]) -> String {
     match names {
         [name] => name.to_string(),
         several => count(several.len() as u64, "group"),

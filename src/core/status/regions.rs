@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::drains::is_announced;
-use super::findings::finding;
+use super::findings::{finding, note, subject};
 use super::{Finding, NodeRow, RegionRow, Sources};
 use crate::core::failover_planner::needs_upgrade;
 use crate::core::model::{Address, Age, Facts, Group, GroupName, Role, Sighting, Verdict};
@@ -19,6 +19,8 @@ pub(super) struct RegionParts<'a> {
     rows: BTreeMap<&'a str, RegionRow>,
     /// The groups that a region could not take over. Those whose instances there stand on drained hosts are left out.
     lacking: BTreeMap<&'a str, Vec<&'a GroupName>>,
+    /// The groups whose primaries are not in the home of their pool.
+    away: Vec<&'a GroupName>,
     /// The first replica that is late and cannot catch up by itself, with the reason.
     too_old: Option<String>,
 }
@@ -42,6 +44,10 @@ impl<'a> RegionParts<'a> {
         here.primaries += 1;
         if let Some(keeper) = group.keeper {
             *here.keepers.entry(keeper.to_string()).or_default() += 1;
+        }
+        if let Some(own) = sources.state.home_of(&group.name).filter(|own| *own != home) {
+            self.rows.entry(own).or_default().away += 1;
+            self.away.push(&group.name);
         }
         let mut ready = BTreeSet::new();
         let (mut there, mut announced) = (BTreeSet::new(), BTreeSet::new());
@@ -88,6 +94,7 @@ impl<'a> RegionParts<'a> {
     /// Adds what was gathered from the groups that follow.
     pub(super) fn append(&mut self, next: Self) {
         self.too_old = self.too_old.take().or(next.too_old);
+        self.away.extend(next.away);
         for (region, groups) in next.lacking {
             self.lacking.entry(region).or_default().extend(groups);
         }
@@ -98,6 +105,7 @@ impl<'a> RegionParts<'a> {
             row.in_sync += part.in_sync;
             row.elsewhere += part.elsewhere;
             row.ready += part.ready;
+            row.away += part.away;
             if part.behind_bytes > row.behind_bytes {
                 (row.behind_bytes, row.behind_ms, row.furthest) = (part.behind_bytes, part.behind_ms, part.furthest);
             }
@@ -107,6 +115,12 @@ impl<'a> RegionParts<'a> {
     /// The regions that could not replace another one, and those whose data is old.
     pub(super) fn problems(&self) -> Vec<Finding> {
         [self.lacking_copies(), self.behind()].into_iter().flatten().collect()
+    }
+
+    /// The note about primaries that are not at home: their clients cross the link.
+    pub(super) fn away(&self) -> Option<Finding> {
+        let text = || format!("{}: not in the home region: cfgserver region home", subject(&self.away));
+        (!self.away.is_empty()).then(|| note("away-from-home", "note", text(), &self.away))
     }
 
     fn lacking_copies(&self) -> Option<Finding> {

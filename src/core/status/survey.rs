@@ -110,6 +110,7 @@ impl<'a> Survey<'a> {
         let nodes = nodes(sources, &zones);
         let mut others = regions.problems();
         others.extend(recent::problems(sources, &attention));
+        let away = regions.away();
         let regions = regions.rows(sources, in_regions.as_ref(), &nodes);
         others.splice(0..0, clusters.problems);
         let problems = found.problems(sources, &attention, &hosts, &nodes, others);
@@ -117,6 +118,7 @@ impl<'a> Survey<'a> {
         let one_place = places.rows();
         let mut notes = found.notes(sources, &attention, &nodes);
         notes.extend(places::notes(&one_place));
+        notes.extend(away);
         notes.extend(clusters.notes);
         let mut status = FleetStatus {
             health: match (source.is_current(), problems.is_empty()) {

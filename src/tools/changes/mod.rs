@@ -13,13 +13,13 @@ pub use drain::{drain, undrain};
 pub use failover::{FAILOVER_HELP, FailoverOptions, failover};
 pub use options::{
     BALANCE_HELP, BalanceOptions, ChangesWanted, DRAIN_HELP, DrainOptions, DrainedHosts, FORGET_PROXY_HELP,
-    ForgetProxyOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,
+    ForgetProxyOptions, MoveOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,
 };
 pub(super) use redis_cluster::wait_for_shape;
 pub use redis_cluster::{
     CloseOptions, PromoteOptions, REDIS_CLUSTER_HELP, RecoverOptions, ReplaceOptions, ReshardOptions, close, promote,
     recover, replace, reshard,
 };
-pub use region::{balance, switch, take_over};
+pub use region::{balance, go_home, switch, take_over};
 pub(super) use run::{Progress, left};
 pub use run::{forget_proxy, run};

@@ -139,6 +139,12 @@ pub struct SwitchOptions {
     /// The region that gets the primaries
     #[arg(value_name = "REGION")]
     pub(super) to: String,
+    #[command(flatten)]
+    pub(super) moves: MoveOptions,
+}
+
+#[derive(Debug, Args)]
+pub struct MoveOptions {
     /// Only the groups of this pool; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(super) pool: Vec<String>,

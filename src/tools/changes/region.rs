@@ -1,11 +1,11 @@
-//! `cfgserver balance`, `region switch` and `takeover`: shows which primaries move, asks, and waits until they have.
+//! `cfgserver balance`, `region switch`, `home` and `takeover`: shows which primaries move, asks, and waits until they have.
 
 use std::io::{IsTerminal, stdin};
 
 use anyhow::bail;
 
 use super::run::{ASK_EVERY, NeedsOption, Refused, carry_out, change, is_confirmed, left_by_now, order, refused};
-use super::{BalanceOptions, SwitchOptions, TakeoverOptions};
+use super::{BalanceOptions, MoveOptions, SwitchOptions, TakeoverOptions};
 use crate::core::model::Age;
 use crate::core::planned_work::{BalancePlan, BalanceRow, PlannedRow, SwitchPlan, TakeoverPlan};
 use crate::core::status::FleetStatus;
@@ -21,8 +21,29 @@ const STANDS_MS: Age = 10_000;
 
 /// Moves primaries to another region; returns the exit code.
 pub fn switch(options: &SwitchOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    move_primaries(
+        "region switch",
+        &["SWITCH", &options.to],
+        &options.moves,
+        operator,
+        nodes,
+    )
+}
+
+/// Moves primaries to the homes of their pools; returns the exit code.
+pub fn go_home(options: &MoveOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    move_primaries("region home", &["HOME"], options, operator, nodes)
+}
+
+fn move_primaries(
+    command: &str,
+    verb: &[&str],
+    options: &MoveOptions,
+    operator: &Operator,
+    nodes: &Nodes,
+) -> anyhow::Result<u8> {
     carry_out(nodes, async {
-        let mut words = vec!["CFG", "REGION", "SWITCH", &options.to];
+        let mut words = [&["CFG", "REGION"], verb].concat();
         words.extend(options.pool.iter().flat_map(|pool| ["POOL", pool]));
         words.extend(options.group.iter().flat_map(|group| ["GROUP", group]));
         words.extend(options.partly.then_some("PARTLY"));
@@ -46,7 +67,7 @@ pub fn switch(options: &SwitchOptions, operator: &Operator, nodes: &Nodes) -> an
         if options.check {
             return Ok(LEFT);
         }
-        if !is_confirmed(options.yes, "region switch", "Move them?")? {
+        if !is_confirmed(options.yes, command, "Move them?")? {
             return Ok(FAILED);
         }
         words.extend(["REASON", &operator.reason]);

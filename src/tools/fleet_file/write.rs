@@ -241,6 +241,7 @@ pub(super) fn pool_values(pool: &PoolConfig) -> impl Iterator<Item = (&'static s
     let (rules, reads) = (&pool.rules, &pool.reads);
     let requests = Some(pool.requests_per_second).filter(|number| *number > 0);
     let values = [
+        ("home", (!pool.home.is_empty()).then(|| quoted(&pool.home))),
         ("hash", Some(quoted(rules.hash.name()))),
         ("distribution", Some(quoted(rules.distribution.name()))),
         ("hash-tag", rules.hash_tag.as_ref().map(|tag| quoted(tag.as_str()))),

@@ -14,7 +14,7 @@ use crate::core::status::{
     Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, KEEPER, NodeRow, PlaceRow, PoolRow, ProxyRow,
     RegionRow, SinceApply, ZoneRow,
 };
-use crate::core::text::{count, data_size, day_and_time, span};
+use crate::core::text::{are, count, data_size, day_and_time, span};
 use crate::tools::fleet_file::Detail;
 use crate::tools::unless_zero;
 
@@ -403,6 +403,10 @@ pub(super) fn regions(status: &FleetStatus) -> String {
     for region in status.regions.iter().filter(|region| region.elsewhere > 0) {
         let all = count(region.elsewhere, "group");
         _ = writeln!(text, "{} can take over {} of {all}.", name(region), region.ready);
+    }
+    for region in status.regions.iter().filter(|region| region.away > 0) {
+        let groups_are = are(region.away, "group");
+        _ = writeln!(text, "{groups_are} away from {}: cfgserver region home", name(region));
     }
     for region in &status.regions {
         for (keeper, groups) in &region.keepers {

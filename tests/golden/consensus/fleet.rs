@@ -56,6 +56,12 @@ fn pool_with_clients() -> Pool {
     Pool::new(PoolName::new("upsilon").unwrap(), Arc::new(config), 295)
 }
 
+fn pool_with_a_home() -> Pool {
+    let mut config = pool_config();
+    "nj".clone_into(&mut config.home);
+    Pool::new(PoolName::new("phi").unwrap(), Arc::new(config), 296)
+}
+
 pub(super) fn read_commands() -> [Command; 2] {
     let groups = BTreeMap::from([(name("orders"), BTreeSet::from([v4(1), v6()]))]);
     let reads = Some(ReadOverride {
@@ -237,6 +243,11 @@ fn records_of_pools_keep_their_bytes() {
             "pool with clients",
             b"pupsilon".to_vec(),
             rmp_serde::to_vec_named(&pool_with_clients()).unwrap(),
+        ),
+        (
+            "pool with a home",
+            b"pphi".to_vec(),
+            rmp_serde::to_vec_named(&pool_with_a_home()).unwrap(),
         ),
         (
             "applied to a group",

@@ -163,6 +163,7 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
     };
     let switch = SwitchRequest {
         to: "nj".to_owned(),
+        home: false,
         pools: BTreeSet::from([PoolName::new("sigma").unwrap()]),
         groups: BTreeSet::from([name("orders")]),
         check: true,

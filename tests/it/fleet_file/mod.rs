@@ -3,6 +3,7 @@
 mod cancelled;
 mod clients;
 mod files;
+mod homes;
 mod plans;
 mod pool_requests;
 mod proxies;

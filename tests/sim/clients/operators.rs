@@ -9,7 +9,7 @@ use crate::core::Core;
 use crate::event::Event;
 use crate::fact::Fact;
 use crate::linear::{Call, asked};
-use crate::pool::request;
+use crate::pool::{POOL, request};
 use crate::world::setup::pool_request;
 use crate::world::{Simulation, group_name};
 
@@ -186,7 +186,7 @@ impl Simulation {
         }
         // Taken from the time: the stories of worlds without a pool stay as they are.
         let dice = self.core.now.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
-        if self.core.log.state().pool_count() > 0 && dice.is_multiple_of(4) {
+        if self.core.log.state().pool(POOL).is_some() && dice.is_multiple_of(4) {
             if self.core.settings.splits_group() {
                 return format!("CFG APPLY {}", request(true));
             }

@@ -88,6 +88,7 @@ impl Simulation {
             };
             return match dice.below(3) {
                 0 => format!("CFG REGION TAKEOVER {to} LOST {lost}"),
+                1 if state.pool_count() > 0 => "CFG REGION HOME PARTLY".to_owned(),
                 _ => format!("CFG REGION SWITCH {to} PARTLY"),
             };
         }
@@ -96,7 +97,7 @@ impl Simulation {
         format!("CFG DRAIN {host} FOR 10s FULL-COPIES")
     }
 
-    /// Every second instance stands in another region.
+    /// Every second instance stands in another region. In some worlds the first group is at home in the east.
     fn regions_file(&self) -> String {
         let networks = |rest: u8| {
             let servers = self.core.fleet.servers.iter().map(|server| server.address.ip);
@@ -106,7 +107,12 @@ impl Simulation {
         let (east, west) = (networks(0), networks(1));
         let zones = format!(r#""zones":{{"a":[{east}],"b":[{west}]}}"#);
         let regions = r#""regions":{"east":["a"],"west":["b"]}"#;
-        format!(r#"CFG APPLY {{"fleet":{{{zones},{regions}}},"apply":true,"overwrite":true}}"#)
+        let servers = format!(r#"[{{"name":"s1","group":"{}"}}]"#, group_name(0));
+        let pools = match self.core.settings.appends {
+            true => format!(r#","pools":{{"carts":{{"home":"east","servers":{servers}}}}}"#),
+            false => String::new(),
+        };
+        format!(r#"CFG APPLY {{"fleet":{{{zones},{regions}{pools}}},"apply":true,"overwrite":true}}"#)
     }
 
     /// Instances join and leave; and operators change their minds.

@@ -283,10 +283,10 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|region",
-        arity: -4,
-        usage: "(SWITCH <region> [POOL <pool> ...] [GROUP <group> ...] [PARTLY] [CHECK] [REASON <text>]|\
+        arity: -3,
+        usage: "((SWITCH <region>|HOME) [POOL <pool> ...] [GROUP <group> ...] [PARTLY] [CHECK] [REASON <text>]|\
                 TAKEOVER <region> LOST <region> [CHECK] [REASON <text>])",
-        summary: "Moves primaries to another region, or has it take over those of a lost one. With CHECK it only tells what happens.",
+        summary: "Moves primaries to another region or home, or has a region take over those of a lost one. With CHECK it only tells what happens.",
         since: "0.3.0",
         changes: cluster,
         run: Plain(region::region),

@@ -1,4 +1,5 @@
-//! Automatic failovers stay in the region of the primary: a replica elsewhere lacks more, and its clients are far away.
+//! Automatic failovers stay in the region of the primary: a replica elsewhere lacks more, and its clients are far away. The
+//! exception is the way back to the home of a pool.
 
 use std::sync::Arc;
 
@@ -33,7 +34,18 @@ pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), U
 pub(super) fn is_abroad(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let elsewhere = builder.scene.elsewhere;
     let wanted = taken_over_by(builder).unwrap_or_else(|| elsewhere.region(builder.group.primary));
-    elsewhere.region(address) != wanted
+    elsewhere.region(address) != wanted && !leads_back(builder, address)
+}
+
+/// Whether a replica stands in the home of its pool while the primary does not, and a failover may lead there.
+pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let (group, scene) = (builder.group, builder.scene);
+    let is_given_up = |address| scene.elsewhere.taken_over_by(address, scene.times.log).is_some();
+    scene.elsewhere.home(&group.name) == Some(scene.elsewhere.region(address))
+        && scene.elsewhere.are_apart(group.primary, address)
+        && group.config.failover_region != FailoverRegion::Same
+        && !is_given_up(address)
+        && !is_given_up(group.primary)
 }
 
 pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
@@ -63,18 +75,23 @@ mod tests {
     use crate::core::failover_planner::testing::scene;
     use crate::core::failover_planner::{Elsewhere, Memory, Purpose, Scene, select};
     use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
-    use crate::core::model::{Group, Instant, Role, Timestamp};
+    use crate::core::model::{Group, GroupName, Instant, Role, Timestamp};
 
     const NOW: Instant = Instant(100_000);
 
     /// The last address is in nj, and the others are in bj.
     struct Regions {
         is_lost: bool,
+        home: Option<&'static str>,
     }
 
     impl Elsewhere for Regions {
         fn region(&self, address: Address) -> &str {
             if address == ADDRESSES[2] { "nj" } else { "bj" }
+        }
+
+        fn home(&self, _: &GroupName) -> Option<&str> {
+            self.home
         }
 
         fn taken_over_by(&self, primary: Address, _: Timestamp) -> Option<&str> {
@@ -104,11 +121,17 @@ mod tests {
     }
 
     fn chosen_in(group: &Group, up: &[usize], purpose: Purpose, is_lost: bool) -> Option<usize> {
-        let seen = up.iter().map(|at| {
-            let facts = facts(["a", "b", "c"][*at], Role::Replica);
+        let up = Vec::from_iter(up.iter().map(|at| (*at, 100)));
+        chosen_by_offsets(group, &up, purpose, Regions { is_lost, home: None })
+    }
+
+    fn chosen_by_offsets(group: &Group, up: &[(usize, u64)], purpose: Purpose, regions: Regions) -> Option<usize> {
+        let seen = up.iter().map(|(at, offset)| {
+            let mut facts = facts(["a", "b", "c"][*at], Role::Replica);
+            facts.replica_offset = *offset;
             (ADDRESSES[*at], seen_up(facts, NOW))
         });
-        let (sightings, regions) = (seen.collect::<BTreeMap<_, _>>(), Regions { is_lost });
+        let sightings = seen.collect::<BTreeMap<_, _>>();
         let scene = Scene {
             group,
             sightings: &sightings,
@@ -134,6 +157,39 @@ mod tests {
         let empty = group.members.get_mut(&ADDRESSES[1]).unwrap();
         empty.synced = false;
         assert_eq!(chosen_in(&group, &[1, 2], Purpose::Outage, false), Some(2));
+    }
+
+    #[test]
+    fn a_failover_leads_back_home_where_that_costs_no_data_and_makes_no_second_primary() {
+        let mut group = group();
+        group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+        let chosen = |group: &Group, up: &[(usize, u64)], purpose, home| {
+            let regions = Regions {
+                is_lost: false,
+                home: Some(home),
+            };
+            chosen_by_offsets(group, up, purpose, regions)
+        };
+        let (equal, behind, alone) = ([(1, 100), (2, 100)], [(1, 100), (2, 90)], [(2, 100)]);
+        assert_eq!(chosen(&group, &equal, Purpose::Outage, "nj"), Some(2));
+        assert_eq!(chosen(&group, &equal, Purpose::Forced, "nj"), Some(2));
+        assert_eq!(chosen(&group, &equal, Purpose::Outage, "bj"), Some(1));
+        assert_eq!(chosen(&group, &behind, Purpose::Outage, "nj"), Some(1));
+        assert_eq!(
+            chosen(&group, &alone, Purpose::Outage, "nj"),
+            None,
+            "the link may be cut"
+        );
+        assert_eq!(chosen(&group, &alone, Purpose::Standby, "nj"), None);
+        assert_eq!(
+            chosen(&group, &behind, Purpose::Planned, "nj"),
+            Some(2),
+            "it catches up"
+        );
+        assert_eq!(chosen(&group, &alone, Purpose::Planned, "nj"), Some(2));
+        group.config.failover_region = FailoverRegion::Same;
+        assert_eq!(chosen(&group, &equal, Purpose::Outage, "nj"), Some(1));
+        assert_eq!(chosen(&group, &equal, Purpose::Planned, "nj"), Some(1));
     }
 
     #[test]

@@ -126,6 +126,8 @@ struct Rank {
     /// How many instances could not follow it, because they run an older release. The same holds for that.
     left_behind_by_plan: usize,
     priority: u32,
+    /// It does not bring the primary back to the home of its pool. A planned failover waits for the data; others mind it first.
+    stays_away_by_plan: bool,
     /// Offsets compare within one lineage only.
     other_lineage: bool,
     /// The offset, without the differences that do not matter.
@@ -135,6 +137,7 @@ struct Rank {
     /// It refuses writes while too few replicas are in sync. How many it asks for is not known.
     needs_replicas: bool,
     left_behind: usize,
+    stays_away: bool,
     /// It copies the bridge of its region, which the others there follow already.
     behind_bridge: bool,
     /// Clients are near the former primary.
@@ -179,10 +182,20 @@ fn fitness_by_place(
     member: &Member,
 ) -> Result<Arc<Facts>, Unfit> {
     let facts = fitness(builder, purpose, address, member)?;
-    if purpose.stays_home() {
+    if purpose.stays_home() && !may_return(builder, purpose, address) {
         home::check(builder, address)?;
     }
     Ok(facts)
+}
+
+/// Whether a failover may lead back to a replica in the home of its pool. A primary that is silent together with its whole region may
+/// only be cut off, and go on taking writes: so a replica beside it has to be a candidate, too.
+fn may_return(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address) -> bool {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let is_candidate_beside = |(other, member): (&Address, &Member)| {
+        elsewhere.region(*other) == elsewhere.region(group.primary) && fitness(builder, purpose, *other, member).is_ok()
+    };
+    home::leads_back(builder, address) && (purpose.moves_by_plan() || group.replicas().any(is_candidate_beside))
 }
 
 /// What speaks against a replica that is named, in whatever region it stands.
@@ -249,6 +262,7 @@ fn rank(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, member: &
     let primary = builder.facts(builder.group.primary);
     let is_hindered = hindrance(facts, primary.as_ref().map(|(facts, _)| &**facts)).is_some();
     let is_planned = purpose.has_primary();
+    let stays_away = !home::leads_back(builder, address);
     let is_old = || absence::check(builder, Purpose::Outage, address, member, facts).is_err();
     let most = if purpose.wants_most() {
         (offset, facts.keys)
@@ -266,11 +280,13 @@ fn rank(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, member: &
         hindered_by_plan: is_planned && is_hindered,
         left_behind_by_plan: if is_planned { left_behind } else { 0 },
         priority: priority(member, facts),
+        stays_away_by_plan: purpose.moves_by_plan() && stays_away,
         other_lineage: lineage.is_some() && !related(lineage, facts.lineage.as_ref()),
         data: std::cmp::Reverse(data),
         hindered: is_hindered,
         needs_replicas: facts.needs_replicas,
         left_behind,
+        stays_away,
         behind_bridge: scene.group.followed_bridge(facts).is_some(),
         other_zone: !scene.elsewhere.share_zone(address, scene.group.primary),
         offset: std::cmp::Reverse(offset),

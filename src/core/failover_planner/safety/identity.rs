@@ -52,6 +52,10 @@ pub trait Elsewhere {
     fn taken_over_by(&self, _primary: Address, _now: Timestamp) -> Option<&str> {
         None
     }
+    /// The region in which the primary of a group belongs, by its pool.
+    fn home(&self, _group: &GroupName) -> Option<&str> {
+        None
+    }
     /// The instances that join this group or have left it by plan.
     fn outsiders(&self, _group: GroupId) -> BTreeSet<Address> {
         BTreeSet::new()
@@ -138,6 +142,10 @@ impl Elsewhere for State {
         }
         let takeover = self.header().takeovers.get(self.region(primary))?;
         (takeover.until > now).then_some(takeover.to.as_str())
+    }
+
+    fn home(&self, group: &GroupName) -> Option<&str> {
+        self.home_of(group)
     }
 
     fn outsiders(&self, group: GroupId) -> BTreeSet<Address> {

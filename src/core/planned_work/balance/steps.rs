@@ -23,7 +23,7 @@ const LAST_STEP_MS: Age = 10_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct BalanceRow {
-    /// The region that they move to; empty if they stay in theirs.
+    /// The region that they move to, or several with commas; empty if they stay in theirs.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub region: String,
     /// The primaries that are left to move.
@@ -74,14 +74,15 @@ pub(in crate::core::planned_work) fn balance_row(state: &State) -> Option<Balanc
         .next()
         .map(|(_, wish)| (wish.until, wish.reason.to_string()));
     let (until_ms, reason) = of_group.or_else(|| Some((shards().next()?.until, String::new())))?;
-    let region = state
+    let regions = state
         .wishes()
-        .find_map(|(group, wish)| region_left(state, group, wish.to));
+        .filter_map(|(group, wish)| region_left(state, group, wish.to));
+    let regions = Vec::from_iter(BTreeSet::from_iter(regions));
     Some(BalanceRow {
         left: (state.wishes().count() + shards().count()) as u64,
         until_ms,
         reason,
-        region: region.unwrap_or_default().to_owned(),
+        region: regions.join(", "),
         ..BalanceRow::default()
     })
 }

@@ -1,11 +1,11 @@
-//! `CFG REGION SWITCH`: what moves to another region, and all that speaks against it.
+//! `CFG REGION SWITCH` and `HOME`: what moves to another region, and all that speaks against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Staying, regions_with};
-use crate::core::model::{Address, Group, GroupId, GroupName, Instant, PrimaryWish, Times};
+use super::Staying;
+use crate::core::model::{Address, Group, GroupId, GroupName, Instant, PrimaryWish, Times, is_default};
 use crate::core::planned_work::instances::GroupView;
 use crate::core::planned_work::placement::may_lead;
 use crate::core::planned_work::plan::{by_restarts, proxies_follow};
@@ -21,6 +21,9 @@ use crate::core::text::{count, count_that};
 pub struct SwitchRequest {
     /// The region that gets the primaries.
     pub to: String,
+    /// Instead, each primary moves to the home of its pool.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub home: bool,
     /// Only those of these pools and groups; all if neither is named.
     pub pools: BTreeSet<PoolName>,
     pub groups: BTreeSet<GroupName>,
@@ -35,6 +38,7 @@ pub struct SwitchRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub struct SwitchPlan {
+    /// Empty for `HOME`.
     pub to: String,
     /// Why nothing may move now.
     pub refused: Vec<String>,
@@ -66,7 +70,18 @@ pub fn check_switch(
         ..SwitchPlan::default()
     };
     let mut wishes = BTreeMap::new();
-    let regions = match regions_with(state, &request.to) {
+    let first_home = || {
+        state
+            .pools()
+            .map(|pool| &pool.config.home)
+            .find(|home| !home.is_empty())
+    };
+    let Some(named) = (if request.home { first_home() } else { Some(&request.to) }) else {
+        let why = "no pool has a home: write home = \"REGION\" into its section of the fleet file";
+        plan.refused.push(why.to_owned());
+        return (plan, wishes);
+    };
+    let regions = match Regions::with(state, named) {
         Ok(regions) => regions,
         Err(why) => {
             plan.refused.push(why);
@@ -82,10 +97,10 @@ pub fn check_switch(
     };
     let until = wishes_end(times);
     let mut moving = BTreeSet::new();
-    for group in groups {
-        if regions.of_ip(group.primary.ip) == request.to {
+    for (group, region) in groups {
+        if regions.of_ip(group.primary.ip) == region {
             // An earlier switch has not moved it yet.
-            let leaves = |wish: &PrimaryWish| regions.of_ip(wish.to.ip) != request.to;
+            let leaves = |wish: &PrimaryWish| regions.of_ip(wish.to.ip) != region;
             if group.wish.as_deref().is_some_and(leaves) {
                 wishes.insert(group.id, None);
                 plan.taken_back += 1;
@@ -94,7 +109,7 @@ pub fn check_switch(
         }
         let sightings = seen.sightings(group.id);
         let look = GroupView::new(state, group, &sightings, times, now);
-        let to = successor(look, &regions, &request.to, seen.foreign_sentinel(group.id));
+        let to = successor(look, &regions, region, seen.foreign_sentinel(group.id));
         match to.and_then(|to| check_settings(look, to, settings)) {
             Ok(to) => {
                 let reason = request.reason.as_str().into();
@@ -115,30 +130,43 @@ pub fn check_switch(
 }
 
 impl SwitchRequest {
-    /// Whether the request names this group, a pool of it, or nothing.
-    pub fn is_about(&self, state: &State, group: &Group) -> bool {
+    /// The region in which the primary of a group is to be; `None` if the request is not about this group.
+    pub fn region_for<'a>(&'a self, state: &'a State, group: &Group) -> Option<&'a str> {
         let is_all = self.pools.is_empty() && self.groups.is_empty();
         let in_pool = || state.pools_of(&group.name).iter().any(|pool| self.pools.contains(pool));
-        is_all || self.groups.contains(&group.name) || in_pool()
+        match is_all || self.groups.contains(&group.name) || in_pool() {
+            true if self.home => state.home_of(&group.name),
+            true => Some(&self.to),
+            false => None,
+        }
     }
 }
 
-/// The groups that a request is about, or the names in it that nothing has.
-fn groups_of<'a>(state: &'a State, request: &SwitchRequest) -> Result<Vec<&'a Group>, Vec<String>> {
+/// The groups that a request is about, each with its next region; or the names in it that lead to none.
+fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'a Group, &'a str)>, Vec<String>> {
     let (pools, groups) = (&request.pools, &request.groups);
     let unknown_pools = pools.iter().filter(|pool| state.pool(pool.as_str()).is_none());
     let unknown_groups = groups
         .iter()
         .filter(|group| state.group_named(group.as_str()).is_none());
-    let unknown: Vec<String> = unknown_pools
+    let mut unknown: Vec<String> = unknown_pools
         .map(|pool| format!("there is no pool {pool}"))
         .chain(unknown_groups.map(|group| format!("there is no group {group}")))
         .collect();
+    if request.home {
+        let pools = pools.iter().filter_map(|pool| state.pool(pool.as_str()));
+        let pools = pools.filter(|pool| pool.config.home.is_empty());
+        unknown.extend(pools.map(|pool| format!("pool {} has no home in the fleet file", pool.name)));
+        let groups = groups.iter().filter_map(|group| state.group_named(group.as_str()));
+        let groups = groups.filter(|group| state.home_of(&group.name).is_none());
+        unknown.extend(groups.map(|group| format!("group {} is in no pool with a home", group.name)));
+    }
     if !unknown.is_empty() {
         return Err(unknown);
     }
     let all = state.groups_by_name().map(AsRef::as_ref);
-    Ok(all.filter(|group| request.is_about(state, group)).collect())
+    let with_region = |group| Some((group, request.region_for(state, group)?));
+    Ok(all.filter_map(with_region).collect())
 }
 
 /// The next primary of a group in a region, or why there is none.
@@ -217,19 +245,22 @@ impl SwitchPlan {
     /// What happens, and what it costs.
     pub fn summary(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        let to = &self.to;
+        let (to, there) = match self.to.as_str() {
+            "" => ("home".to_owned(), "at home".to_owned()),
+            region => (format!("to {region}"), format!("in {region}")),
+        };
         if self.does_nothing() && self.stays.is_empty() {
-            return vec![format!("all primaries are in {to}")];
+            return vec![format!("all primaries are {there}")];
         }
         if self.moves > 0 {
             let groups_move = count_that(self.moves, "group", ["moves its primary", "move their primaries"]);
             lines.push(format!(
-                "{groups_move} to {to}; writes wait for some round trips, once, and none is lost"
+                "{groups_move} {to}; writes wait for some round trips, once, and none is lost"
             ));
         }
         if self.taken_back > 0 {
             let groups_stay = count_that(self.taken_back, "group", ["stays", "stay"]);
-            lines.push(format!("{groups_stay} in {to}: the earlier switch ends"));
+            lines.push(format!("{groups_stay} {there}: the earlier switch ends"));
         }
         if self.proxies > 0 {
             lines.push(format!(
@@ -239,10 +270,10 @@ impl SwitchPlan {
             ));
         }
         let (here, all) = self.nodes;
-        if here * 2 <= all {
+        if here * 2 <= all && !self.to.is_empty() {
             let others = count(all - here, "node");
             lines.push(format!(
-                "  {here} of {} stand in {to}: without the other {others}, nothing could be failed over there",
+                "  {here} of {} stand {there}: without the other {others}, nothing could be failed over there",
                 count(all, "node")
             ));
         }

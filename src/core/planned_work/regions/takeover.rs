@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Staying, regions_with};
+use super::Staying;
 use crate::core::failover_planner::{Purpose, replica_fault};
 use crate::core::model::{Address, Age, Group, Instant, Takeover, Times, Timestamp, Verdict};
 use crate::core::planned_work::instances::GroupView;
 use crate::core::planned_work::placement::Seen;
 use crate::core::planned_work::watch::fleet::Reasons;
 use crate::core::planned_work::{Observed, Waits};
-use crate::core::state::State;
+use crate::core::state::{Regions, State};
 use crate::core::text::{count, count_that, data_size, span};
 
 /// For so long groups leave the lost region when their primaries are down.
@@ -72,7 +72,7 @@ pub fn check_takeover(
         to: request.to.clone(),
         until: Timestamp(times.log.0.saturating_add(TAKEOVER_MS)),
     };
-    let regions = regions_with(state, &request.to).and_then(|_| regions_with(state, &request.lost));
+    let regions = Regions::with(state, &request.to).and_then(|_| Regions::with(state, &request.lost));
     let regions = match regions {
         Ok(regions) if request.to != request.lost => regions,
         Ok(_) => {

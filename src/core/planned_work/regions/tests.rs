@@ -1,6 +1,6 @@
 //! Two groups in two regions: bj has the primaries, nj a replica of each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::core::model::testing::{facts, member, seen_up};
@@ -9,7 +9,7 @@ use crate::core::model::{
     Sighting, Times, Timestamp, Verdict,
 };
 use crate::core::planned_work::{Observed, PlannedStep, PlannedWatch};
-use crate::core::state::{AppliedFile, Command, Entry, FleetChange, LEVEL, Outcome, PlannedWorkChange, apply};
+use crate::core::state::{AppliedFile, Command, Entry, FleetChange, LEVEL, Outcome, PlannedWorkChange, State, apply};
 
 const NOW: Instant = Instant(50_000);
 const WALL: Timestamp = Timestamp(50_000);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::fleet::{Fleet, Reasons, begin_move};
 use super::{PlannedWatch, moves_by_plan, own_on};
-use crate::core::failover_planner::needs_upgrade;
+use crate::core::failover_planner::{Elsewhere, needs_upgrade};
 use crate::core::model::{Address, Drain, Group, GroupId, TakenPrimary};
 use crate::core::planned_work::Waits;
 use crate::core::planned_work::instances::holds_host;
@@ -94,6 +94,10 @@ fn stays(fleet: &Fleet<'_>, group: &Group, taken: &TakenPrimary) -> Option<&'sta
     let membership = fleet.state.membership(group.id);
     if membership.is_some_and(|membership| membership.leaving.contains(&taken.address)) {
         return Some("the instance is to leave the group");
+    }
+    let is_home = |address| fleet.state.home(&group.name) == Some(fleet.state.region(address));
+    if is_home(group.primary) && !is_home(taken.address) {
+        return Some("it is in the home of its pool by now");
     }
     let seen = fleet.seen.sightings(group.id);
     if needs_upgrade(group, &seen, taken.address).is_some() {

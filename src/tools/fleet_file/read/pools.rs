@@ -10,11 +10,12 @@ use crate::core::ring::{Distribution, HashTag, KeyHash, Rules};
 use crate::core::text::closest;
 
 /// What a pool may have, besides settings of groups.
-pub(super) const POOL: [&str; 11] = [
+pub(super) const POOL: [&str; 12] = [
     "hash",
     "distribution",
     "hash-tag",
     "servers",
+    "home",
     "read-replicas",
     "max-replica-lag-bytes",
     "read-return-after-seconds",
@@ -38,7 +39,7 @@ impl Reader {
         let (mut rules, mut reads) = (Rules::default(), ReadRules::default());
         let (mut own, mut servers) = (OwnSettings::default(), None);
         let (mut clients, mut requests_per_second) = (Clients::default(), 0);
-        let mut given = Vec::new();
+        let (mut given, mut home) = (Vec::new(), String::new());
         for entry in entries(pool) {
             self.once(source, &entry, &mut given);
             let value = entry.value;
@@ -61,6 +62,9 @@ impl Reader {
                 }
                 "min-replicas-to-read" => table::number(value).map(|count| reads.min_replicas_to_read = count),
                 "requests-per-second" => table::number(value).map(|count| requests_per_second = count),
+                "home" => text(value)
+                    .map(|region| home = region)
+                    .ok_or_else(|| "expected the name of a region".to_owned()),
                 "servers" => match value {
                     DeValue::Array(items) => {
                         servers = Some(items);
@@ -87,7 +91,7 @@ impl Reader {
         }
         let mut config = PoolConfig::new(rules, Vec::new());
         (config.reads, config.requests_per_second) = (reads, requests_per_second);
-        config.clients = clients;
+        (config.clients, config.home) = (clients, home);
         for item in servers.into_iter().flatten() {
             if let Some((server, part_of)) = self.server(source, &name, item) {
                 config.parts.extend(part_of.map(|whole| (server.name.clone(), whole)));

@@ -67,6 +67,7 @@ pub(crate) const ALL: &[Step] = &[
     planned("open-slot", 1, shards::open_slot),
     planned("switch-region", 1, regions::switch),
     planned("switch-back", 2, regions::switch_back),
+    planned("go-home", 2, regions::go_home),
     planned("restart-nodes", 3, nodes::restart_nodes),
     planned("replace-node", 1, nodes::replace_node),
     planned("restore", 2, nodes::restore),

@@ -1,5 +1,9 @@
 //! Two data centres: planned switches, links that are cut, and the loss of one.
 
+use std::net::IpAddr;
+
+use super::applies::plan_and_apply;
+use crate::operate::design::region_of;
 use crate::operate::run::Run;
 use crate::regions::Region;
 
@@ -51,6 +55,35 @@ pub(super) fn switch_back(run: &mut Run) {
     let lasts_ms = run.chance.within(0, 1_500);
     run.pass(lasts_ms);
     switch_to(run, other(region));
+}
+
+/// A pool gets a home, or another one, and all pools return to theirs.
+pub(super) fn go_home(run: &mut Run) {
+    let region = *run.chance.pick(&REGIONS);
+    let place = run.chance.index(run.fleet.file.pools.len());
+    let Some((name, pool)) = run.fleet.file.pools.iter_mut().nth(place) else {
+        return;
+    };
+    let settings = &mut pool.section.settings;
+    settings.insert("home".to_owned(), format!("\"{}\"", region.name()));
+    let (name, servers) = (name.clone(), pool.servers.clone());
+    run.say(format!("pool {name} is at home in the {}", region.name()));
+    plan_and_apply(run, &[]);
+    let done = run.command(&["region", "home", "--partly", "--yes", "--reason", "they belong there"]);
+    if !run.is_alone() || done.code == 2 {
+        return;
+    }
+    if done.code != 0 {
+        return run.violate(format!("pools do not return home: {}", done.said()));
+    }
+    let may_stay = |group: &str| done.said().contains(group);
+    for (_, group) in servers.iter().filter(|(_, group)| !may_stay(group)) {
+        let primary = run.fleet.published(group);
+        let is_home = |ip| matches!(ip, IpAddr::V4(ip) if region_of(ip) == Some(region));
+        if !primary.is_some_and(|primary| is_home(primary.ip())) {
+            run.violate(format!("{group} is not at home, but at {primary:?}: {}", done.said()));
+        }
+    }
 }
 
 /// No packet passes between the regions for a while; clients reach both.
