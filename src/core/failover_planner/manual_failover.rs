@@ -69,7 +69,7 @@ pub fn plan_manual_failover(
     if let Some(twin) = options.twin {
         let twin = Twin {
             address: twin,
-            run_id: fit(scene, memory, Purpose::Coordinated, twin, now)?,
+            run_id: fit(scene, memory, Purpose::Twin, twin, now)?,
         };
         actions.extend(
             memory

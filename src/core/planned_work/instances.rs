@@ -51,6 +51,7 @@ pub(super) struct GroupView<'a> {
     pub(super) now: Instant,
     /// Who knows which users its instances lack, if that speaks against one.
     logins: Option<&'a dyn Observed>,
+    purpose: Purpose,
 }
 
 impl<'a> GroupView<'a> {
@@ -62,6 +63,15 @@ impl<'a> GroupView<'a> {
             times,
             now,
             logins: None,
+            purpose: Purpose::Coordinated,
+        }
+    }
+
+    /// The same for the primary of the half that a split parts.
+    pub(super) fn for_twin(self) -> Self {
+        Self {
+            purpose: Purpose::Twin,
+            ..self
         }
     }
 
@@ -84,7 +94,7 @@ impl<'a> GroupView<'a> {
 
     /// The replicas that could take over, by the rules of a failover that loses no write.
     pub(super) fn successors(self) -> Successors {
-        let selection = self.with_scene(|scene, memory| select(scene, memory, Purpose::Coordinated, self.now));
+        let selection = self.with_scene(|scene, memory| select(scene, memory, self.purpose, self.now));
         let unfit = selection.unfit.iter().map(|(address, why)| (*address, why.to_string()));
         let mut successors = Successors {
             unfit: unfit.collect(),
@@ -135,8 +145,7 @@ impl<'a> GroupView<'a> {
 
     /// What the failover planner has against it.
     fn fault(self, address: Address) -> Option<Unfit> {
-        let purpose = Purpose::Coordinated;
-        self.with_scene(|scene, memory| replica_fault(scene, memory, purpose, address, self.now))
+        self.with_scene(|scene, memory| replica_fault(scene, memory, self.purpose, address, self.now))
     }
 
     /// Lets the failover planner look at the group.

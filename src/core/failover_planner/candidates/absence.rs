@@ -37,7 +37,7 @@ pub(super) fn check(
     if facts.role == Role::Replica && facts.primary_link_up {
         return Ok(());
     }
-    if purpose == Purpose::Coordinated {
+    if purpose.is_coordinated() {
         return Err(Unfit::NotConnected);
     }
     // What INFO shows can be newer than the record: it may have been in sync since.

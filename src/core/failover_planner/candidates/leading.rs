@@ -38,7 +38,7 @@ pub(super) fn check(builder: &PlanBuilder<'_>, purpose: Purpose, address: Addres
         None => too_little_memory(facts, primary).map(Unfit::TooLittleMemory),
     });
     if purpose.moves_by_plan() {
-        faults.extend(copies_left_behind(builder, address, facts));
+        faults.extend(copies_left_behind(builder, purpose, address, facts));
     }
     match faults.len() {
         0 => Ok(()),
@@ -79,11 +79,12 @@ pub(super) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &Facts
 
 /// A copy in another region that follows the present primary, and could not follow this replica. The present primary may be about to
 /// be upgraded, as may be what stands on a drained host.
-fn copies_left_behind(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<Unfit> {
+fn copies_left_behind(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, facts: &Facts) -> Option<Unfit> {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let stays = |other: Address| {
         let is_elsewhere = elsewhere.are_apart(other, address) && !elsewhere.is_drained(other);
-        is_elsewhere && other != group.primary
+        let follows = purpose != Purpose::Twin || elsewhere.part_together(address, other);
+        is_elsewhere && follows && other != group.primary
     };
     let (other, its) = left_behind(group, builder.scene.sightings, address, stays)?;
     Some(Unfit::LeavesBehind {
@@ -111,11 +112,17 @@ mod tests {
     const REPLICA: Address = ADDRESSES[1];
 
     /// The last address is in another region.
-    struct Regions;
+    struct Regions {
+        part_together: bool,
+    }
 
     impl Elsewhere for Regions {
         fn region(&self, address: Address) -> &str {
             if address == ADDRESSES[2] { "nj" } else { "bj" }
+        }
+
+        fn part_together(&self, _: Address, _: Address) -> bool {
+            self.part_together
         }
     }
 
@@ -148,7 +155,7 @@ mod tests {
         let scene = Scene {
             group: &group,
             sightings: &sightings,
-            elsewhere: &Regions,
+            elsewhere: &Regions { part_together: false },
             ..scene()
         };
         see(&scene, &Memory::new(NOW))
@@ -189,6 +196,17 @@ mod tests {
             (primary.release, replica.release) = (ServerRelease::redis("8.2.3"), ServerRelease::redis("8.2.3"));
         };
         assert_eq!(minded(all_are_newer), [false; 6], "the copy in nj is cut off already");
+    }
+
+    #[test]
+    fn the_half_that_parts_may_run_a_newer_release_than_the_copies_that_stay() {
+        let newer = |_: &mut Facts, replica: &mut Facts| replica.release = ServerRelease::redis("8.2.3");
+        assert_eq!(against(Purpose::Twin, newer), None);
+        let with_the_far_copy = look(newer, |scene, memory| {
+            let elsewhere = &Regions { part_together: true };
+            replica_fault(&Scene { elsewhere, ..*scene }, memory, Purpose::Twin, REPLICA, NOW)
+        });
+        assert!(matches!(with_the_far_copy, Some(Unfit::LeavesBehind { .. })));
     }
 
     /// It lacks the last writes, and the replica most keys.

@@ -47,6 +47,8 @@ pub enum Purpose {
     Planned,
     /// An operator's coordinated failover: no write of the primary may be lost.
     Coordinated,
+    /// The same for the primary of the half that a split parts: only the instances of that half follow it.
+    Twin,
     /// An operator's failover that accepts old data.
     OldData,
     /// The primary lost its data. INFO of replicas from before that does not count.
@@ -69,12 +71,17 @@ impl Purpose {
 
     /// Whether the primary stays in its region. Elsewhere may be the only copy of lost data.
     fn stays_home(self) -> bool {
-        matches!(self, Self::Outage | Self::Standby | Self::Planned | Self::Coordinated)
+        matches!(self, Self::Outage | Self::Standby) || self.moves_by_plan()
     }
 
     /// Whether the primary is well, and is to move.
     pub(super) fn moves_by_plan(self) -> bool {
-        matches!(self, Self::Planned | Self::Coordinated)
+        self == Self::Planned || self.is_coordinated()
+    }
+
+    /// Whether the primary steps down once the candidate has all of its writes.
+    pub(super) fn is_coordinated(self) -> bool {
+        matches!(self, Self::Coordinated | Self::Twin)
     }
 
     /// Whether the primary is well.
@@ -255,7 +262,7 @@ fn rank(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, member: &
     };
     // A coordinated failover waits until the candidate has everything: offsets that were read at different moments differ.
     let data = match purpose {
-        Purpose::Coordinated => offset / SMALL_LAG_BYTES,
+        Purpose::Coordinated | Purpose::Twin => offset / SMALL_LAG_BYTES,
         _ => offset,
     };
     let left_behind = left_behind(builder, facts);
@@ -330,7 +337,7 @@ fn fitness(
     if purpose.has_primary() && same_process::is_primary_itself(builder.group, &facts.run_id) {
         return Err(Unfit::IsPrimary);
     }
-    if purpose == Purpose::Coordinated && facts.role == Role::Primary {
+    if purpose.is_coordinated() && facts.role == Role::Primary {
         return Err(Unfit::Master);
     }
     if member.run_id.as_ref() != Some(&facts.run_id) {
@@ -401,7 +408,9 @@ fn check_age(builder: &PlanBuilder<'_>, purpose: Purpose, facts_at: Instant) -> 
     let age = builder.now.since(facts_at);
     let good = match purpose {
         Purpose::Outage | Purpose::Forced => age <= INFO_AGE_MS_OUTAGE,
-        Purpose::Standby | Purpose::Planned | Purpose::Coordinated | Purpose::OldData => age <= INFO_AGE_MS_PEACE,
+        Purpose::Standby | Purpose::Planned | Purpose::Coordinated | Purpose::Twin | Purpose::OldData => {
+            age <= INFO_AGE_MS_PEACE
+        }
         Purpose::Emptied { since } | Purpose::Returned { since } => facts_at >= since,
     };
     if good { Ok(()) } else { Err(Unfit::InfoTooOld) }

@@ -52,6 +52,10 @@ pub trait Elsewhere {
     fn taken_over_by(&self, _primary: Address, _now: Timestamp) -> Option<&str> {
         None
     }
+    /// Whether two instances are to be in the new group of one split.
+    fn part_together(&self, _one: Address, _other: Address) -> bool {
+        false
+    }
     /// The region in which the primary of a group belongs, by its pool.
     fn home(&self, _group: &GroupName) -> Option<&str> {
         None
@@ -142,6 +146,11 @@ impl Elsewhere for State {
         }
         let takeover = self.header().takeovers.get(self.region(primary))?;
         (takeover.until > now).then_some(takeover.to.as_str())
+    }
+
+    fn part_together(&self, one: Address, other: Address) -> bool {
+        let mut halves = self.splits().map(|(.., split)| &split.instances);
+        halves.any(|half| half.contains(&one) && half.contains(&other))
     }
 
     fn home(&self, group: &GroupName) -> Option<&str> {

@@ -224,11 +224,17 @@ impl PlannedWatch {
             return None;
         }
         let is_its = |address: &Address| split.instances.contains(address) && may_lead(address);
+        let look = look.for_twin();
+        let mut successors = look.successors();
         let twin = successors.best_of(is_its).or_else(|| look.abroad(is_its));
         if twin.is_none() {
-            looked
-                .reasons
-                .add(looked.name, "none of its instances can be the primary");
+            successors.unfit.retain(|address, _| is_its(address));
+            let why = match successors.unfit.is_empty() {
+                true => "they are drained, or leave".to_owned(),
+                false => successors.against(),
+            };
+            let why = format!("none of its instances can be the primary: {why}");
+            looked.reasons.add(looked.name, why);
         }
         let group = group.id;
         twin.map(|twin| Parting { group, to, twin })
