@@ -5,6 +5,11 @@ import { ago, local, utc } from './words.js';
 
 const SVG = 'http://www.w3.org/2000/svg';
 
+// The size of the window. Reading it in the middle of a drawing would make the browser lay the page out once more.
+export const room = { width: 0, outerWidth: 0, height: 0 };
+export const measureRoom = () =>
+  Object.assign(room, { width: document.documentElement.clientWidth, outerWidth: innerWidth, height: innerHeight });
+
 // An element that is wanted. Children are elements, texts, or lists of them; nothing is drawn for null and false. `style` is
 // an object: the policy of the page forbids the attribute. An element that is given again is not looked at.
 export function h(tag, properties, ...children) {

@@ -3,7 +3,7 @@
 //   node.js -> answers, map_model.js -> headline.js, urgent.js, map.js, panel.js, strip.js, and the tables: fleet.js, details.js
 
 import { about, change, find, group, host, matches, only, place, pool } from './details.js';
-import { h, onChange, update, wantsMoreOf } from './elements.js';
+import { h, measureRoom, onChange, update, wantsMoreOf } from './elements.js';
 import { fleet } from './fleet.js';
 import { headline } from './headline.js';
 import { drawMap } from './map.js';
@@ -100,6 +100,7 @@ function renew() {
 }
 
 function draw() {
+  measureRoom();
   const { kind, name } = view();
   const { level, words, line, title = words } = headline();
   document.body.className = `${level} view-${kind}`;

@@ -1,7 +1,7 @@
 // Draws the map: regions, zones, hosts, instances, and the nodes, keepers and proxies beside them. Only boxes that have changed are drawn
 // again.
 
-import { h, link, update } from './elements.js';
+import { h, link, room, update } from './elements.js';
 import { drawBox, forms, sideOf, sign } from './map_cells.js';
 import { arrange, fit } from './map_layout.js';
 import { copies, traces } from './map_lines.js';
@@ -63,8 +63,7 @@ function proxyChips(status) {
 
 /** @param {Choice} choice */
 export function drawMap(map, status, choice) {
-  const room = [document.documentElement.clientWidth, innerHeight];
-  const isPhone = innerWidth <= PHONE;
+  const isPhone = room.outerWidth <= PHONE;
   const pointed = pointer.cell && map.cellAt(pointer.cell);
   const names = pointed ? new Set([pointed.name]) : choice.names;
   const [chips, proxies] = [chipsOf(status, map), proxyChips(status)];
@@ -73,7 +72,9 @@ export function drawMap(map, status, choice) {
   const stamp = JSON.stringify([map.version, room, chips, proxies, givenUp, choice.kind, choice.name, pointer.stop]);
   if (stamp !== drawn.stamp || (drawn.layout.isNamed && inFront !== drawn.inFront)) {
     const regions = arrange(map, [...new Set(chips.map(({ zone }) => zone))]);
-    const [width, height] = isPhone ? [room[0] - 20, 1_400] : [room[0] - BESIDE, Math.max(420, room[1] - ABOVE_AND_BELOW)];
+    const [width, height] = isPhone
+      ? [room.width - 20, 1_400]
+      : [room.width - BESIDE, Math.max(420, room.height - ABOVE_AND_BELOW)];
     const layout = fit(regions, width, height);
     drawPlaces({ map, regions, layout, chips, proxies, givenUp, choice, names });
     drawn = { stamp, inFront, layout, lines: null };

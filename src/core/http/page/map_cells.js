@@ -27,11 +27,31 @@ const FORMS = {
 // The side of a square, for a distance from one to the next.
 export const sideOf = (step) => step - (step > 10 ? 2 : 1);
 
-// One path for each state. Places are [state, x, y].
-export function forms(places, size) {
-  const paths = {};
-  for (const [state, x, y] of places) paths[state] = (paths[state] ?? '') + (FORMS[state] ?? FORMS.unknown)(x, y, size);
-  return Object.entries(paths).map(([state, d]) => h('path', { class: `is-${state}`, d }));
+const form = (state, x, y, size) => (FORMS[state] ?? FORMS.unknown)(x, y, size);
+
+// One path for each state. `formAt` gives the outline of a cell by its state and its number.
+function paths(states, formAt) {
+  const all = {};
+  for (let at = 0; at < states.length; at += 1) all[states[at]] = (all[states[at]] ?? '') + formAt(states[at], at);
+  return Object.entries(all).map(([state, d]) => h('path', { class: `is-${state}`, d }));
+}
+
+// Places are [state, x, y].
+export const forms = (places, size) =>
+  paths(
+    places.map(([state]) => state),
+    (_, at) => form(...places[at], size),
+  );
+
+// The outlines in boxes of one step and width, by state and number: most boxes of a large fleet have the same ones.
+const grids = new Map();
+
+function formsInGrid(states, step, columns) {
+  const key = `${step} ${columns}`;
+  if (!grids.has(key)) grids.set(key, {});
+  const known = grids.get(key);
+  const draw = (state, at) => form(state, (at % columns) * step, Math.floor(at / columns) * step, sideOf(step));
+  return paths(states, (state, at) => ((known[state] ??= [])[at] ??= draw(state, at)));
 }
 
 export const sign = (state) =>
@@ -66,13 +86,12 @@ export function drawBox(box, look) {
     const part = inFront ? (inFront[at] ? ' front' : ' back') : '';
     return h('span', { class: `cell is-${states[at]}${part}` }, shortened(labelOf(cell), letters));
   };
-  const place = (state, at) => [state, (at % columns) * step, Math.floor(at / columns) * step];
   const content = letters
     ? h('span', { class: 'cells', style: { '--columns': columns, '--rows': rows } }, cells.map(named))
     : h(
         'svg',
         { class: 'cells', width: columns * step, height: rows * step, 'aria-hidden': 'true' },
-        forms(states.map(place), sideOf(step)),
+        formsInGrid(states, step, columns),
       );
   const properties = {
     key: box.key,

@@ -27,8 +27,10 @@ function sortKey(host) {
 }
 
 const compare = (one, other) => (one < other ? -1 : Number(one > other));
+// Made while the first reply is on its way: the browser loads its tables of languages for it.
+const NAMES = new Intl.Collator('en', { numeric: true });
 // What has no name comes last.
-const byName = (one, other) => !one.name - !other.name || one.name.localeCompare(other.name, 'en', { numeric: true });
+const byName = (one, other) => !one.name - !other.name || NAMES.compare(one.name, other.name);
 
 /** `others`: the zones of nodes and keepers. @returns {Region[]} */
 export function arrange(map, others) {

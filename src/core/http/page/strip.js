@@ -1,7 +1,7 @@
 // The strip of time: the requests of the last hour, and below them failovers, planned moves and settings. A dip and its cause stand one
 // above the other.
 
-import { h, missing } from './elements.js';
+import { h, missing, room } from './elements.js';
 import { author } from './history.js';
 import { curve } from './load.js';
 import { ago, count, short, span } from './words.js';
@@ -90,7 +90,7 @@ function marks(lane, records, { now, width, chosen }) {
 export function strip(answers, now, chosen, redraw) {
   const answer = answers.get(`strip ${hours}`);
   const requests = answers.get('v1/load')?.value?.hour['requests-per-second'] ?? [];
-  const width = Math.max(100, document.documentElement.clientWidth - (innerWidth <= 900 ? 140 : 200));
+  const width = Math.max(100, room.width - (room.outerWidth <= 900 ? 140 : 200));
   const choose = (wanted, text) => {
     const onclick = () => {
       hours = wanted;
