@@ -110,8 +110,14 @@ impl FormerConnections {
         listen.unwrap_or_default().clone_into(&mut lock(&self.0.listen));
         let mut formers = lock(&self.0.formers);
         formers.retain(|address, (former, _)| former.connections.is_some() || !present.contains(address));
+        // A look for the known ones alone would hold up that for the next ones.
+        if new.is_empty() && !formers.is_empty() {
+            return;
+        }
         formers.extend(new.into_iter().map(|former| (former.address, (former, now))));
-        self.0.has_new.notify_one();
+        // From another thread: a task that this one wakes runs only after it, and it goes on to write the proxy's file.
+        let shared = self.0.clone();
+        tokio::task::spawn_blocking(move || shared.has_new.notify_one());
     }
 }
 
