@@ -12,6 +12,7 @@ use crate::moment::{last, within};
 
 /// Longer than any work takes that goes on.
 const FINISHED: Duration = Duration::from_secs(240);
+const REMOVED: Duration = Duration::from_secs(10);
 const PAUSE_MS: u64 = 3_000;
 
 #[derive(Default)]
@@ -73,8 +74,16 @@ pub(crate) fn end_moves(run: &mut Run) {
             members.remove(place).stop();
         }
         let address = leaves.to_string();
-        let mut nodes = run.fleet.nodes.iter();
-        let forgotten = nodes.find_map(|node| operator::ask(node, &["CFG", "REPLICA", "FORGET", &address]));
+        let ask = |words: &[&str]| run.fleet.nodes.iter().find_map(|node| operator::ask(node, words));
+        // Restored nodes know of no split: to them its copies are replicas like others.
+        let name = run.fleet.groups[group].name.as_str();
+        let is_member =
+            || ask(&["SENTINEL", "REPLICAS", name]).is_some_and(|all| format!("{all:?}").contains(&address));
+        if !run.is_alone() && is_member() {
+            ask(&["CFG", "REPLICA", "REMOVE", name, &address]);
+            within(REMOVED, || (!is_member()).then_some(()));
+        }
+        let forgotten = ask(&["CFG", "REPLICA", "FORGET", &address]);
         if !forgotten.as_ref().is_some_and(Value::is_ok) && run.is_alone() {
             run.violate(format!("CFG REPLICA FORGET {address}: {forgotten:?}"));
         }
