@@ -73,7 +73,8 @@ export const poolRows = (pools) =>
         known(pool.requests),
         dim(requests(pool)),
         meter(pool, fullest) ?? dim(fullness(pool)),
-        fullest && h('span', null, link('group', fullest.name, fullest.server), ` ${fullness(fullest)}`),
+        fullest &&
+          h('span', null, link('group', fullest.name, fullest.server), ' ', h('span', { class: 'number' }, fullness(fullest))),
       ),
     ),
   );
@@ -82,7 +83,14 @@ export const namedRows = (title, kind, all) =>
   rows(
     title,
     all.map((one) =>
-      h('li', { key: one.name }, link(kind, one.name, one.server), dim(requests(one)), meter(one), dim(fullness(one))),
+      h(
+        'li',
+        { key: one.name, class: 'ranked' },
+        link(kind, one.name, one.server),
+        dim(requests(one)),
+        meter(one),
+        dim(fullness(one)),
+      ),
     ),
   );
 

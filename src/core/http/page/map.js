@@ -49,10 +49,11 @@ const chip = ({ text, isBad, title, keeper = null }) =>
   h('span', { class: isBad ? 'chip bad' : 'chip', title, 'data-keeper': keeper }, text);
 
 function proxyChips(status) {
-  const isBad = (proxy) => !['runs', 'connected'].includes(proxy.state) || proxy.pools.some((pool) => pool['behind-ms'] > 10_000);
+  const serves = (proxy) => ['runs', 'connected', 'waits'].includes(proxy.state);
+  const isBad = (proxy) => !serves(proxy) || proxy.pools.some((pool) => pool['behind-ms'] > 10_000);
   const all = status?.proxies ?? [];
   const shown = all.length <= PROXIES_SHOWN ? all : all.filter(isBad).slice(0, PROXIES_SHOWN);
-  const word = (proxy) => (['runs', 'connected'].includes(proxy.state) ? 'behind' : proxy.state);
+  const word = (proxy) => (serves(proxy) ? 'behind' : proxy.state);
   const chips = shown.map((proxy) => ({
     text: isBad(proxy) ? `${proxy.address} ${word(proxy)}` : proxy.address,
     isBad: isBad(proxy),

@@ -1,7 +1,7 @@
 // One box of the map, with a cell for each instance. Each state has a form of its own: its colour says nothing alone.
 
 import { h } from './elements.js';
-import { STATE_WORDS, labelOf } from './map_model.js';
+import { STATE_WORDS, labelOf, leads } from './map_model.js';
 import { count } from './words.js';
 
 const square = (x, y, width, height = width) => `M${x} ${y}h${width}v${height}h${-width}z`;
@@ -84,7 +84,9 @@ export function drawBox(box, look) {
   const rows = Math.ceil(box.room / columns);
   const named = (cell, at) => {
     const part = inFront ? (inFront[at] ? ' front' : ' back') : '';
-    return h('span', { class: `cell is-${states[at]}${part}` }, shortened(labelOf(cell), letters));
+    // Bold letters and a sign take room, and the end of a name must stay.
+    const taken = Number(leads(cell)) + Number(['down', 'lost', 'refusing'].includes(states[at]));
+    return h('span', { class: `cell is-${states[at]}${part}` }, shortened(labelOf(cell), Math.max(3, letters - taken)));
   };
   const content = letters
     ? h('span', { class: 'cells', style: { '--columns': columns, '--rows': rows } }, cells.map(named))

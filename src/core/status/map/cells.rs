@@ -144,9 +144,11 @@ fn nodes<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> Vec<Cell<'a
     };
     let seen = picture.nodes.iter().map(|(id, node)| {
         let primary = node.shard.and_then(|shard| picture.primary(shard));
+        // When most nodes are dead, the others never agree on that.
+        let is_down = node.down_ms().is_some() || node.missing_ms().is_some_and(|ms| ms >= picture.node_timeout_ms);
         let state = match picture.is_primary(id) {
-            true if node.down_ms().is_some() => CellState::Lost,
-            false if node.down_ms().is_some() => CellState::Down,
+            true if is_down => CellState::Lost,
+            false if is_down => CellState::Down,
             _ if !node.is_up() => CellState::Unknown,
             true if node.answers().is_some_and(|answers| answers.info.is_ok) => CellState::Primary,
             true => CellState::Refusing,

@@ -50,6 +50,17 @@ fn a_client_gets_only_what_has_changed_since_its_picture() {
 }
 
 #[test]
+fn a_redis_cluster_in_which_no_node_answers_is_down() {
+    let mut bench = Bench::new();
+    (1..=6).for_each(|node| bench.cut(node));
+    bench.look();
+    bench.pass(60_000);
+    let map = read(&mut KnownMap::default(), &bench, &Value::Null);
+    let is_down = |state: &&str| ["lost", "down"].contains(state);
+    assert_eq!(states(&map).into_iter().filter(is_down).count(), 6, "{map}");
+}
+
+#[test]
 fn a_new_primary_is_shown_for_a_minute() {
     let (mut map, mut bench) = (KnownMap::default(), Bench::new());
     bench.promote(4, 1);
