@@ -71,8 +71,12 @@ pub(super) fn replace_node(run: &mut Run) {
         // All nodes were founded again meanwhile.
         return;
     }
-    // With another node cut off, no majority is left, and no node can be replaced.
+    // With another node away, no majority is left, and no node can be replaced.
     run.fleet.mend_all();
+    for other in (0..run.fleet.nodes.len()).filter(|other| *other != node) {
+        run.fleet.nodes[other].process.thaw();
+        run.fleet.start_node(other);
+    }
     let helper = (node + 1) % run.fleet.nodes.len();
     change_nodes(run, helper, &["CFG", "NODE", "REMOVE", &id.to_string()]);
     join(run, node, helper);
