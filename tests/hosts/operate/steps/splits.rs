@@ -29,7 +29,8 @@ fn write_servers(run: &mut Run) -> Option<(String, Group)> {
     ];
     let printed = run.fleet.command(&line);
     if printed.code != 0 {
-        if run.is_alone() {
+        // Each split of a modula pool doubles its servers, and the length of their names.
+        if run.is_alone() && !printed.said().contains("become too long") {
             run.violate(format!("{server} cannot be split: {}", printed.said()));
         }
         return None;
