@@ -45,7 +45,8 @@ fn no_key_is_written_twice_when_the_giver_dies_half_way() {
 fn changes_go_on_after_a_death_in_each() {
     let rounds = number_from_environment("CFGSERVER_TEST_CHANGES", if is_long_run() { 14 } else { 3 });
     with_each_release(|lab, program| {
-        let mut shards = Shards::start(lab, program, Shards::THREE, &[]);
+        // Each on a host of its own: no failover brings two primaries together, which the status would name.
+        let mut shards = Shards::start(lab, program, &[&[1, 2], &[3, 4], &[7, 8]], &[]);
         let mut cluster = Cluster::prepare(lab, 3);
         cluster.start_all();
         manage(&cluster.nodes[0], &shards.section(NAME, ""));
