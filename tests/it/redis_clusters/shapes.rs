@@ -5,7 +5,7 @@ use super::{
     NAME, Server, Shards, Writers, expect, plan, run, spares, status, wait_finding, wait_well, watcher,
     with_each_release,
 };
-use crate::world::{Lab, Node};
+use crate::world::{FAILOVER, Lab, Node, wait_until};
 
 /// The exit code and the output of `apply`.
 pub(super) fn apply(lab: &Lab, node: &Node, text: &str, options: &[&str]) -> (i32, String) {
@@ -122,4 +122,26 @@ fn an_apply_does_not_begin_again_what_was_cancelled() {
     let (code, said) = apply(&lab, &node, &file, &["--overwrite"]);
     assert_eq!((code, shards.keys().len()), (0, 4), "{said}");
     shards.wait_closed(600);
+}
+
+#[test]
+fn a_seed_that_was_replaced_founds_no_second_redis_cluster() {
+    let Some(lab) = Lab::open() else { return };
+    let program = std::path::Path::new("redis-server");
+    let shards = Shards::start(&lab, program, &[&[1, 2], &[3, 4], &[7, 8]], &[]);
+    let new = [5, 6, 9].map(|on| Server::start(&lab, program, on, &[]));
+    let (seed, node) = (&shards.servers[1], Node::alone(&lab));
+    let section = format!("[redis-clusters.{NAME}]\nseeds = [\"{}\"]\nshards = 3\n", seed.name());
+    let file = section + &spares(&new.each_ref());
+    expect(&node, &["changes", "resume"], 0, "");
+    reshape(&lab, &node, &file, 6);
+    expect(&node, &["redis-cluster", "replace", &seed.name(), "--yes"], 0, "");
+    wait_until("the seed is empty", FAILOVER, || {
+        seed.says(&["CLUSTER", "INFO"], "known_nodes:1\r")
+    });
+    wait_well(&node, 6);
+    let (code, said) = apply(&lab, &node, &file, &["--overwrite"]);
+    assert_eq!(code, 0, "{said}");
+    assert!(seed.says(&["CLUSTER", "INFO"], "slots_assigned:0\r"), "{said}");
+    wait_well(&node, 6);
 }

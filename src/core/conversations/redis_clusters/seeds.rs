@@ -43,7 +43,11 @@ async fn ask_seeds_of(
 ) -> SeenSeeds {
     let resolved = resolve_seeds(context, &wanted.seeds).await;
     let addresses = resolved.values().flatten().flatten().chain(&wanted.spares);
-    let addresses: BTreeSet<Address> = addresses.copied().collect();
+    let recorded = state.redis_cluster(name.as_str());
+    // A seed that was replaced, or has given its slots away, is empty by now. That is no wish for a new Redis Cluster.
+    let same_seeds = recorded.filter(|known| wanted.seeds.iter().all(|seed| known.config.seeds.contains(seed)));
+    let known = same_seeds.into_iter().flat_map(|known| known.nodes.values());
+    let addresses: BTreeSet<Address> = addresses.copied().chain(known.map(|node| node.address)).collect();
     let mut questions = Questions::new(config, ClusterSightings::default());
     questions.ask(context, &addresses).await;
     let answers = |addresses: Vec<Address>| {
@@ -64,8 +68,12 @@ async fn ask_seeds_of(
     // The first seed that knows any slots stands for all: the plan refuses those that are of another Redis Cluster.
     let mut answering = wanted.seeds.iter().filter_map(|seed| seeds.get(seed)?.as_ref().ok());
     let first = answering.find(|(_, answers)| answers.view.knows_slots()).cloned();
-    let recorded = state.redis_cluster(name.as_str());
-    let may_found = first.is_none() && wanted.shape.shards.is_some() && (recorded.is_none() || request.overwrite);
+    let is_alive = same_seeds.is_some_and(|known| {
+        let mut views = questions.sightings.answering().map(|(_, answers)| &answers.view);
+        views.any(|view| known.nodes.contains_key(&view.id) && view.knows_slots())
+    });
+    let may_replace = recorded.is_none() || request.overwrite && !is_alive;
+    let may_found = first.is_none() && wanted.shape.shards.is_some() && may_replace;
     let founder = may_found
         .then(|| founder(&seeds, &wanted, &questions.sightings))
         .flatten();
