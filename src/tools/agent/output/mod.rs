@@ -26,6 +26,7 @@ mod sockets;
 mod status;
 mod supervisor;
 mod systemd;
+mod tcp_table;
 #[cfg(test)]
 mod tests;
 

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
+use super::tcp_table::{self, address};
 use crate::core::model::Address;
 
 /// Counts the listening TCP and Unix sockets of a process. 0 if `/proc` cannot be read.
@@ -143,11 +144,10 @@ impl Owner {
 
     /// The same where other processes have tables of their own.
     fn in_container(listen: &str) -> Option<Self> {
-        let space = |process: &str| fs::read_link(format!("/proc/{process}/ns/net")).ok();
-        let own = space("self")?;
+        let own = network_of("self")?;
         let mut others: BTreeMap<_, Vec<u32>> = BTreeMap::new();
         for process in processes() {
-            if let Some(space) = space(&process.to_string()).filter(|space| *space != own) {
+            if let Some(space) = network_of(&process.to_string()).filter(|space| *space != own) {
                 others.entry(space).or_default().push(process);
             }
         }
@@ -171,33 +171,18 @@ impl Owner {
     /// Its ends of its connections to each of these addresses that has some.
     pub(super) fn connections(&self, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
         let process = match self {
-            Self::Processes(processes) => processes.first().map(ToString::to_string),
+            Self::Processes(processes) => processes.first().copied(),
             Self::User(_) => None,
         };
-        let process = process.as_deref().unwrap_or("self");
-        // The kernel takes 10 ms for a table, however few lines it has; and clients wait meanwhile.
-        let tables = BTreeSet::from_iter(
-            to.iter()
-                .map(|address| if address.ip.is_ipv4() { "tcp" } else { "tcp6" }),
-        );
-        let read = |table| fs::read_to_string(format!("/proc/{process}/net/{table}")).unwrap_or_default();
-        let tables = Vec::from_iter(tables.into_iter().map(read));
-        let lines = tables.iter().flat_map(|table| table.lines().skip(1));
-        let place = |connection: &Connection<'_>| {
-            let address = Address::new(connection.other.ip(), connection.other.port()).ok();
-            address.filter(|address| to.contains(address))
-        };
-        let found = lines
-            .filter_map(Connection::read)
-            .filter_map(|connection| Some((place(&connection)?, connection)));
-        let mut found: Vec<(Address, Connection<'_>)> = found.collect();
+        let elsewhere = process.filter(|process| network_of(&process.to_string()) != network_of("self"));
+        let mut found = tcp_table::connections_to(to, elsewhere);
         match self {
             _ if found.is_empty() => {}
             Self::Processes(processes) => {
                 let own: BTreeSet<u64> = processes.iter().flat_map(|process| sockets(*process)).collect();
                 found.retain(|(_, connection)| own.contains(&connection.inode));
             }
-            Self::User(user) => found.retain(|(_, connection)| connection.user == user),
+            Self::User(user) => found.retain(|(_, connection)| connection.user == *user),
         }
         let mut open: BTreeMap<Address, BTreeSet<SocketAddr>> = BTreeMap::new();
         for (address, connection) in found {
@@ -205,6 +190,11 @@ impl Owner {
         }
         open
     }
+}
+
+/// The network namespace of a process.
+fn network_of(process: &str) -> Option<PathBuf> {
+    fs::read_link(format!("/proc/{process}/ns/net")).ok()
 }
 
 fn own_listeners(process: &str, listen: &str) -> Vec<Listener> {
@@ -228,50 +218,6 @@ fn with_sockets(listeners: &[Listener], processes: impl Iterator<Item = u32>) ->
         true => Vec::new(),
         false => processes.filter(has_one).collect(),
     }
-}
-
-/// An open connection in a table of TCP.
-struct Connection<'line> {
-    own: SocketAddr,
-    other: SocketAddr,
-    user: &'line str,
-    inode: u64,
-}
-
-impl<'line> Connection<'line> {
-    /// `sl local remote state queues timer retransmits uid timeout inode ...`; state 01 is established, 02 begins. Most lines are of
-    /// connections that have ended.
-    fn read(line: &'line str) -> Option<Self> {
-        let mut fields = line.split_ascii_whitespace().skip(1);
-        let (own, other, state) = (fields.next()?, fields.next()?, fields.next()?);
-        if !["01", "02"].contains(&state) {
-            return None;
-        }
-        let (own, other) = (address(own)?, address(other)?);
-        let user = fields.nth(3)?;
-        let inode = fields.nth(1)?.parse().ok()?;
-        Some(Self {
-            own,
-            other,
-            user,
-            inode,
-        })
-    }
-}
-
-/// Reads `0100007F:1F90`: the address in words of the processor's byte order.
-fn address(text: &str) -> Option<SocketAddr> {
-    let (ip, port) = text.split_once(':')?;
-    let word = |at: usize| Some(u32::from_str_radix(ip.get(at * 8..at * 8 + 8)?, 16).ok()?.to_ne_bytes());
-    let ip = match ip.len() {
-        8 => IpAddr::from(Ipv4Addr::from(word(0)?)),
-        _ => {
-            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
-            let bytes: [u8; 16] = words.concat().try_into().ok()?;
-            IpAddr::from(Ipv6Addr::from(bytes)).to_canonical()
-        }
-    };
-    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]
@@ -321,23 +267,6 @@ mod tests {
         for other in [established.as_str(), ""] {
             assert!(Listener::read("tcp", other).is_none() && Listener::read("unix", other).is_none());
         }
-    }
-
-    #[test]
-    fn a_connection_is_read_from_its_line() {
-        let line = "   3: 0100007F:A3C4 0200007F:18EB 01 00000000:00000000 00:00000000 00000000  1000        0 92837 1 0000 20 4 30 10 -1";
-        let connection = Connection::read(line).unwrap();
-        assert_eq!(
-            (connection.own.to_string(), connection.other.to_string()),
-            ("127.0.0.1:41924".into(), "127.0.0.2:6379".into())
-        );
-        assert_eq!((connection.user, connection.inode), ("1000", 92837));
-        let mapped = address("0000000000000000FFFF00000100007F:0050").unwrap();
-        assert_eq!(mapped.to_string(), "127.0.0.1:80");
-        assert_eq!(
-            address("00000000000000000000000001000000:0050").unwrap().to_string(),
-            "[::1]:80"
-        );
     }
 
     #[tokio::test]
