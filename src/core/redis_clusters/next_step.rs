@@ -74,6 +74,8 @@ pub enum OrderKind {
     Forget(ClusterNodeId),
     /// `CLUSTER RESET HARD`, which deletes the data of a replica.
     Reset,
+    /// `FLUSHALL`, to a former primary that has nothing but keys of an old snapshot.
+    DropOutdatedKeys,
     /// `SAVE` and `BGREWRITEAOF`, to a node without keys.
     SaveEmpty,
     RewriteEmpty,
@@ -116,6 +118,7 @@ impl OrderKind {
             Self::Copy(primary) | Self::CopyAgain(primary) => texts(&["REPLICATE", primary.as_str()]),
             Self::Forget(node) => texts(&["FORGET", node.as_str()]),
             Self::Reset => texts(&["RESET", "HARD"]),
+            Self::DropOutdatedKeys => return texts(&["FLUSHALL"]),
             Self::SaveEmpty => return texts(&["SAVE"]),
             Self::RewriteEmpty => return texts(&["BGREWRITEAOF"]),
             // Redis 6 has no ranges.
@@ -151,6 +154,10 @@ impl OrderKind {
                 Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || facts.primary_link_up),
                 Self::Join { .. } | Self::Copy(_) | Self::Found | Self::SaveEmpty => !is_replica && facts.keys == 0,
                 Self::RewriteEmpty => !is_replica && facts.keys == 0 && facts.loaded == Loaded::Unknown,
+                Self::DropOutdatedKeys => {
+                    let is_loaded = matches!(facts.loaded, Loaded::Snapshot(keys) if keys >= facts.keys);
+                    !is_replica && is_loaded && !facts.loading && facts.replicas.is_empty()
+                }
                 Self::CopyAgain(_) | Self::HoldWrites => is_replica,
                 Self::Migrate { .. } | Self::CancelMigration(_) => !is_replica,
                 Self::Reset => is_replica || facts.keys == 0,

@@ -2,7 +2,7 @@
 
 use super::primary_for;
 use crate::core::model::{
-    ClusterNodeId, ClusterWork, JoiningNode, NodeAnswers, PictureNode, Role, ShardNumber, SlotWork,
+    ClusterNodeId, ClusterWork, Facts, JoiningNode, NodeAnswers, PictureNode, Role, ShardNumber, SlotWork,
 };
 use crate::core::redis_clusters::replace::retire;
 use crate::core::redis_clusters::{ClusterOrder, ClusterScene, Next, OrderKind, spare_fault};
@@ -167,15 +167,19 @@ pub(super) fn note_absent(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
     });
 }
 
-/// A former primary follows its successor only if that has all its former slots. Else it comes back without a role.
+/// A former primary follows its successor only if that has all its former slots. Else it comes back without a role, and keeps the keys of
+/// slots that were on their way. Redis makes only an empty primary a replica.
 pub(super) fn take_back(scene: &ClusterScene<'_>) -> Next {
     let orders = scene.cluster.work.absent.iter().filter_map(|(id, shard)| {
-        let (node, (primary, _)) = (scene.picture.nodes.get(id)?, scene.picture.primary(*shard)?);
-        let own = node
-            .answers()
-            .filter(|own| own.view.own.slots.is_empty() && own.facts.keys == 0)?;
+        let (node, (primary, successor)) = (scene.picture.nodes.get(id)?, scene.picture.primary(*shard)?);
+        let own = node.answers().filter(|own| own.view.own.slots.is_empty())?;
+        let kind = match own.facts.keys {
+            0 => OrderKind::Copy(primary.clone()),
+            _ if has_outdated_keys(&own.facts, &successor.answers()?.facts) => OrderKind::DropOutdatedKeys,
+            _ => return None,
+        };
         let is_known = own.view.line(primary)?.primary.is_none();
-        is_known.then(|| ClusterOrder::new(node.address, own, OrderKind::Copy(primary.clone())))
+        is_known.then(|| ClusterOrder::new(node.address, own, kind))
     });
     let orders = Vec::from_iter(orders.filter(|_| scene.unrest().is_none()));
     if orders.is_empty() {
@@ -183,4 +187,17 @@ pub(super) fn take_back(scene: &ClusterScene<'_>) -> Next {
     } else {
         Next::order(orders)
     }
+}
+
+/// Whether the keys of a former primary are from a snapshot that is not newer than what its successor had when it took over. Each of them
+/// has a later state elsewhere, or was deleted. Keys from an append-only file, or of a process that only hung, may be the only copies.
+fn has_outdated_keys(former: &Facts, successor: &Facts) -> bool {
+    let continued = |facts: &Facts| facts.lineage.as_ref()?.replid2.clone();
+    let is_older = match continued(successor) {
+        // A successor that was restarted does not show what it took over.
+        None => false,
+        last if last == continued(former) => former.second_offset <= successor.second_offset,
+        Some(last) => former.lineage.as_ref().is_some_and(|own| own.replid != last),
+    };
+    is_older && OrderKind::DropOutdatedKeys.fits(former)
 }

@@ -3,7 +3,8 @@
 use super::level::{AIM_PERCENT, Owners};
 use super::{SlotAt, SlotJob, SlotStep, SlotWish, adopt, next_slot_step, plan_slots};
 use crate::core::model::{
-    ClusterShape, Measure, Migration, Role, ServerRelease, SlotGoal, SlotSize, SlotSizes, SlotWork, Slots, Timestamp,
+    ClusterShape, Lineage, Loaded, Measure, Migration, Role, ServerRelease, SlotGoal, SlotSize, SlotSizes, SlotWork,
+    Slots, Timestamp,
 };
 use crate::core::redis_clusters::testing::{Bench, Case, check};
 use crate::core::redis_clusters::{Next, next_step};
@@ -248,6 +249,22 @@ fn come_back_alone(bench: &mut Bench) {
     (bench.facts(1).role, bench.facts(1).keys) = (Role::Primary, 0);
 }
 
+/// Node 1 dies while slots move, and comes back with the keys of a snapshot. Its successor took over at offset 100 of history `last`.
+fn come_back_with(bench: &mut Bench, history: &str, offset: u64) {
+    bench.promote(4, 1);
+    bench.kill(1);
+    work(bench, 1);
+    cancel(bench);
+    step(bench);
+    come_back_alone(bench);
+    for (node, history, offset) in [(1, history, offset), (4, "last", 100)] {
+        let (replid, replid2) = (format!("of{node}").into(), Some(history.into()));
+        let facts = bench.facts(node);
+        (facts.lineage, facts.second_offset) = (Some(Lineage { replid, replid2 }), offset);
+    }
+    (bench.facts(1).keys, bench.facts(1).loaded) = (7, Loaded::Snapshot(20));
+}
+
 fn fail_thrice(bench: &mut Bench) {
     importing(bench, true);
     bench.answers(2).migrations[0].is_running = false;
@@ -285,6 +302,12 @@ const STEPS: &[Case] = &[
     ("new nodes leave again after a cancel", |b| { shape(b, 4, 1); work(b, 1); b.meet(8); cancel(b); step(b); }, "record: .. was cancelled; 8 CLUSTER RESET HARD"),
     ("replicas that are too many", |b| { shape(b, 3, 0); work(b, 2) }, "record; 4 CLUSTER RESET HARD"),
     ("a former primary is back without a role", |b| { b.promote(4, 1); b.kill(1); work(b, 1); cancel(b); step(b); come_back_alone(b) }, "record..; 1 CLUSTER REPLICATE #4"),
+    ("with keys that its successor had", |b| come_back_with(b, "last", 100), "record..; 1 FLUSHALL"),
+    ("with keys of an earlier history", |b| come_back_with(b, "earlier", 900), "record..; 1 FLUSHALL"),
+    ("with keys that its successor never had", |b| come_back_with(b, "last", 101), "rest"),
+    ("with keys of an append-only file", |b| { come_back_with(b, "earlier", 1); b.facts(1).loaded = Loaded::Unknown }, "rest"),
+    ("it only hung", |b| { come_back_with(b, "earlier", 1); b.facts(1).lineage.as_mut().unwrap().replid = "last".into() }, "rest"),
+    ("its successor was restarted", |b| { come_back_with(b, "earlier", 1); b.facts(4).lineage = None }, "rest"),
     ("nothing is left", |b| { shape(b, 3, 1); work(b, 1) }, "rest"),
 ];
 
