@@ -53,6 +53,14 @@ pub(super) fn of_instance(run: &mut Run) {
     let lasts_ms = run.chance.within(LASTS_MS.0, LASTS_MS.1);
     run.pass(lasts_ms);
     set(run, address, "+0");
+    // Redis counts the delay before a copy by its wall clock: a replica that has asked before the clock went back would wait for hours.
+    if let Some(server) = run.fleet.server(address)
+        && server
+            .call(&["INFO", "replication"])
+            .is_some_and(|info| info.text().contains("wait_bgsave"))
+    {
+        server.call(&["CLIENT", "KILL", "TYPE", "replica"]);
+    }
 }
 
 fn set(run: &mut Run, address: std::net::SocketAddr, offset: &str) {

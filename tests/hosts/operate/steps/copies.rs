@@ -116,12 +116,18 @@ pub(super) fn second_primary(run: &mut Run) {
         let server = run.fleet.server(replica)?;
         (server.fact("replication", "role")? == "slave").then(|| server.fact("server", "run_id"))?
     });
+    // Another step may have stopped its host.
+    let role = run
+        .fleet
+        .server(replica)
+        .and_then(|server| server.fact("replication", "role"));
+    let is_primary = role.is_some_and(|role| role == "master");
     if is_replica.is_some() {
         // One that was restarted meanwhile is a replica by its own file: no node could count before.
         if is_replica == process {
             *run.books.by_hand.entry(group).or_default() += written;
         }
-    } else if run.fleet.published(&run.fleet.groups[group].name) == Some(published) {
+    } else if is_primary && run.fleet.published(&run.fleet.groups[group].name) == Some(published) {
         let glance = run.fleet.nodes.iter().find_map(|node| look(node.address()));
         if !glance.is_some_and(|glance| glance.problems().contains(&replica.to_string())) {
             run.violate(format!("{replica} is a second primary, and the status does not say so"));

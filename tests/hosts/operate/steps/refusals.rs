@@ -34,7 +34,13 @@ fn expect_reason(run: &mut Run, group: usize, primary: SocketAddr, request: &[&s
     let mut nodes: Vec<SocketAddr> = run.fleet.nodes.iter().map(Node::address).collect();
     let first = run.chance.index(nodes.len());
     nodes.rotate_left(first);
-    let status = || nodes.iter().find_map(|node| look(*node));
+    // One that is cut off says that it does not know.
+    let status = || {
+        nodes
+            .iter()
+            .filter_map(|node| look(*node))
+            .min_by_key(|glance| glance.status["health"] == "unknown")
+    };
     let named = within(REPORTED, || {
         // Clients try again and again.
         call(request);
