@@ -20,6 +20,8 @@
 //!   redis_clusters/   the picture of a Redis Cluster, and what happens next there
 //!   planned_work/     planned work: what speaks against it, and its next steps
 //!   keepers/          what keepers follow and report, and where they go on in a history
+//!   writes/           what the commands of a replication stream do to keys
+//!   joined/           the relay between two groups that clients write in two regions
 //!   leadership/       what a leader does with the plans of all groups
 //!   conversations/    what the leader says to Redis instances, step by step
 //!   commands/         what a client's command means

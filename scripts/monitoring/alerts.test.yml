@@ -94,6 +94,18 @@ tests:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 6m
         exp_samples: [{value: 1, labels: 'ALERTS{alertname="RedisPoolsWithManyRequests", alertstate="firing", job="a", kind="many-requests", severity="warning"}'}]
+  - name: joined pools that are stopped, and keys that differed, raise one alert each
+    interval: 15s
+    input_series:
+      - {series: 'cfgserver_raft_is_leader{job="a", instance="1"}', values: "1x40"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="joined-stopped"}', values: "1x40"}
+      - {series: 'cfgserver_problems{job="a", instance="1", kind="joined-differs"}', values: "1x40"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertname="RedisJoinedPoolsStopped", alertstate="firing", job="a", kind="joined-stopped", severity="warning"}'}
+          - {value: 1, labels: 'ALERTS{alertname="CfgserverJoinedKeysDiffered", alertstate="firing", job="a", kind="joined-differs", severity="warning"}'}
   - name: a region whose copies stand on drained hosts raises no alert
     interval: 15s
     input_series:

@@ -172,9 +172,26 @@ groups:
           description: *names
           page: *page
           runbook_url: *runbook
+      - alert: RedisJoinedPoolsStopped
+        expr: max_over_time(job_kind:cfgserver_problems{kind=~"joined-(stopped|undecided)"}[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: joined pools whose writes do not reach the other region: {{ $value }}"
+          description: *names
+          page: *page
+          runbook_url: *runbook
+      - alert: CfgserverJoinedKeysDiffered
+        expr: max_over_time(job_kind:cfgserver_problems{kind="joined-differs"}[2m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: keys of joined pools differed without a write, which is a defect of cfgserver"
+          description: *names
+          page: *page
+          runbook_url: *runbook
       - alert: CfgserverProblem
         expr: >-
-          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-behind|many-requests|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
+          max_over_time(job_kind:cfgserver_problems{kind!~"no-primary|refuses-writes|one-copy|node-down|region-.*|cluster-(no-majority|primary-down|slots-uncovered|slots-disputed|new-addresses|refuses-clients)|given-up|lost-writes|certificate|proxy-fails|proxy-behind|many-requests|joined-(stopped|undecided|differs)|node-not-ready|stalled|many-clients|slow-subscribers|logins-denied"}[2m])
           > 0
         for: 5m
         labels: {severity: warning}

@@ -25,6 +25,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
             "balance",
             "redis-cluster",
             "region",
+            "joined",
             "apply",
             "split",
             "import",

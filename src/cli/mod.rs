@@ -116,6 +116,9 @@ enum Verb {
     /// Show how far behind each region is, and move primaries from one to the other
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionLine>),
+    /// Show how far joined pools are, which clients write in two regions
+    #[command(after_help = tools::changes::JOINED_HELP)]
+    Joined(Box<Changing<tools::changes::JoinedOptions>>),
     /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back
     #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
     RedisCluster(changes::RedisClusterVerb),
@@ -233,6 +236,7 @@ pub fn read(
         Verb::Drain(line) => changes::read_drain(*line, environment),
         Verb::Balance(line) => line.read(environment, tools::changes::balance),
         Verb::Region(line) => changes::read_region(*line, environment),
+        Verb::Joined(line) => line.read(environment, tools::changes::joined),
         Verb::RedisCluster(verb) => changes::read_redis_cluster(verb, environment),
         Verb::Undrain(line) => line.read(environment, tools::changes::undrain),
         Verb::ForgetProxy(line) => line.read(environment, tools::changes::forget_proxy),

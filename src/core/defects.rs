@@ -104,6 +104,22 @@ listed_enum! {
         DoubleKeyReplaced,
         /// The successor of a dead primary takes writes before it knows which of its keys have moved.
         SuccessorTakesWrites,
+        /// A relay sends the writes that it has applied to the follower back to the decider.
+        BatchesComeBack,
+        /// A write of the follower is not compared with the writes of the decider that are on their way to it.
+        CrossingWritesUnnoticed,
+        /// The follower's writes in flight do not run again behind a copy.
+        CopyHidesWrites,
+        /// A new relay takes it that the last one knew all conflicts.
+        RestartTrustsLastRelay,
+        /// A batch that a new decider has in part is sent again as a whole.
+        PartOfBatchSentAgain,
+        /// A write that was held up replaces a younger one.
+        OlderWriteWins,
+        /// An expiry is passed on as a deletion.
+        ExpiryPassedOn,
+        /// A decider that has lost its mark goes on deciding.
+        CopiedFromEmptySide,
     }
 }
 

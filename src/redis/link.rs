@@ -72,6 +72,7 @@ pub struct Link {
     broken: Option<LinkError>,
     /// Error texts are returned without them.
     secrets: SentSecrets,
+    has_data: bool,
 }
 
 /// A login that is sent only after the first one was refused, and the requests that wait for it: before Redis 6 a refused
@@ -134,6 +135,13 @@ impl Link {
         Ok(link)
     }
 
+    /// Like [`Link::connect`], for requests and replies with the data of clients: they may be large, and have no passwords of ours.
+    pub async fn connect_for_data(target: &Target, limit: Duration) -> Result<Self, LinkError> {
+        let mut link = Self::connect(target, limit).await?;
+        (link.decoder, link.has_data) = (AnswerDecoder::new(AnswerLimits::DATA), true);
+        Ok(link)
+    }
+
     /// Uses the names of commands of `target` from the next request on.
     pub fn follow_names(&mut self, target: &Target) {
         self.renamed.clone_from(&target.renamed);
@@ -173,6 +181,7 @@ impl Link {
             filters: VecDeque::new(),
             broken: None,
             secrets: SentSecrets::default(),
+            has_data: false,
         })
     }
 
@@ -244,7 +253,9 @@ impl Link {
 
     /// Queues a request, with the command renamed if necessary. It is sent by the next [`Link::answer`].
     pub fn queue(&mut self, command: &[Bytes]) {
-        self.secrets.note(command);
+        if !self.has_data {
+            self.secrets.note(command);
+        }
         let output = match &mut self.second_login {
             Some(second) => &mut second.requests,
             None => &mut self.output,
@@ -258,6 +269,11 @@ impl Link {
     pub fn queue_list(&mut self, command: &[Bytes], keep: Keep) {
         self.filters.push_back((self.pending, LineFilter::new(keep)));
         self.queue(command);
+    }
+
+    /// Accepts one more reply, also without a request.
+    pub(super) fn expect_any(&mut self) {
+        self.pending = 1;
     }
 
     /// Number of requests that were not answered yet.

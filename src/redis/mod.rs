@@ -26,6 +26,7 @@ mod sent_secrets;
 mod sentinels;
 mod settings_link;
 mod stale_connections;
+mod subscription;
 
 pub use crate::core::failover_planner::Order;
 pub use connection_lender::{ConnectionLender, HeldLink, hold};
@@ -38,11 +39,12 @@ pub use order_requests::OrderRequests;
 pub use permissions::reception;
 pub use question_link::QuestionLink;
 pub use replication::{
-    Answers, CommandReader, CopyEnd, CopyLink, DeletedKey, Deletion, Effect, HistoryLink, KeyLives, Leaver,
-    OwnWritesError, ResyncError, StreamCommand, StreamError, StreamLink, WriteTally, ask_about_deletions,
-    last_selected, read_own_writes,
+    Answers, CommandReader, CopyEnd, CopyLink, DeletedKey, Deletion, HistoryLink, KeyLives, Leaver, OwnWritesError,
+    ResyncError, StreamCommand, StreamError, StreamLink, WriteTally, ask_about_deletions, last_selected,
+    read_own_writes,
 };
 pub use sent_secrets::SentSecrets;
 pub use sentinels::{find_sentinels, is_sentinel};
 pub use settings_link::SettingsLink;
 pub use stale_connections::stale_leader_connections;
+pub use subscription::{Pushed, Subscription};

@@ -1,5 +1,6 @@
 //! A keeper between two regions of real instances. Each address of the loopback network stands for a host.
 
+mod joined;
 mod primary;
 
 use std::path::{Path, PathBuf};

@@ -36,6 +36,7 @@ const CORE: &[&str] = &[
     "release",
     "resp",
     "ring",
+    "writes",
     "model",
     "text",
     "access",
@@ -51,6 +52,7 @@ const CORE: &[&str] = &[
     "scripts",
     "proxies",
     "keepers",
+    "joined",
     // Decisions.
     "detection",
     "failover_planner",

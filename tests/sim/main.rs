@@ -14,6 +14,7 @@ mod faults;
 #[cfg(feature = "sim")]
 mod full;
 mod invariants;
+mod joined;
 mod keepers;
 mod linear;
 mod log;
@@ -32,6 +33,7 @@ mod redis_clusters;
 mod runner;
 mod seeds;
 mod settings;
+mod sweep;
 mod world;
 
 fn main() -> std::process::ExitCode {
@@ -52,11 +54,19 @@ fn main() -> std::process::ExitCode {
         println!("checks that failed: {failed:?}");
         return std::process::ExitCode::from(u8::from(!failed.is_empty()));
     }
-    if words.iter().any(|word| word == "--redis-clusters") {
-        return redis_clusters::main(&words);
+    let smaller = [
+        ("--redis-clusters", redis_clusters::SIMULATOR),
+        ("--joined", joined::SIMULATOR),
+    ];
+    if let Some((_, simulator)) = smaller.iter().find(|(flag, _)| words.iter().any(|word| word == flag)) {
+        return sweep::main(simulator, &words);
     }
     let is_usual = !words.iter().any(|word| word.starts_with("--seed"));
-    if is_usual && redis_clusters::main(&words) != std::process::ExitCode::SUCCESS {
+    if is_usual
+        && smaller
+            .iter()
+            .any(|(_, simulator)| sweep::main(simulator, &words) != std::process::ExitCode::SUCCESS)
+    {
         return std::process::ExitCode::FAILURE;
     }
     runner::main(words)

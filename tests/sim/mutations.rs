@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use cfgserver::core::defects::{Mutation, switch};
 
-const USAGE: &str = "usage: scripts/sim [--full | --redis-clusters] --mutations [--quick] | --mutation NAME";
+const USAGE: &str = "usage: scripts/sim [--full | --redis-clusters | --joined] --mutations [--quick] | --mutation NAME";
 
 /// Where a defect is looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,6 +14,7 @@ enum Simulator {
     Fast,
     Full,
     Shards,
+    Joined,
 }
 
 impl Simulator {
@@ -23,6 +24,7 @@ impl Simulator {
             Self::Fast => 500,
             Self::Full => 100,
             Self::Shards => 50,
+            Self::Joined => 20_000,
         }
     }
 }
@@ -42,7 +44,18 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::DoubleKeyReplaced
             | Mutation::SuccessorTakesWrites,
         ) => (simulator == Simulator::Shards).then_some(300),
-        (Simulator::Shards, _) => None,
+        (
+            _,
+            Mutation::BatchesComeBack
+            | Mutation::CrossingWritesUnnoticed
+            | Mutation::CopyHidesWrites
+            | Mutation::RestartTrustsLastRelay
+            | Mutation::PartOfBatchSentAgain
+            | Mutation::OlderWriteWins
+            | Mutation::ExpiryPassedOn
+            | Mutation::CopiedFromEmptySide,
+        ) => (simulator == Simulator::Joined).then_some(20_000),
+        (Simulator::Shards | Simulator::Joined, _) => None,
         (
             Simulator::Fast,
             Mutation::StageForgotten
@@ -134,6 +147,7 @@ impl Wanted {
                 "--mutations" => {}
                 "--full" => wanted.only = Some(Simulator::Full),
                 "--redis-clusters" => wanted.only = Some(Simulator::Shards),
+                "--joined" => wanted.only = Some(Simulator::Joined),
                 "--quick" => wanted.quick = true,
                 "--mutation" => wanted.name = Some(rest.next().ok_or("which?")?.clone()),
                 // What cargo test passes on means nothing here.
@@ -178,7 +192,7 @@ fn run(wanted: &Wanted) -> ExitCode {
         "mutation", "simulator", "seed", "of"
     );
     for mutation in Mutation::ALL {
-        let simulators = [Simulator::Fast, Simulator::Full, Simulator::Shards];
+        let simulators = [Simulator::Fast, Simulator::Full, Simulator::Shards, Simulator::Joined];
         let limits = simulators.map(|simulator| wanted.seeds_max(simulator, mutation));
         let looked_for = simulators
             .into_iter()
@@ -222,7 +236,8 @@ fn catch(simulator: Simulator, mutation: Mutation, limit: u64) -> Option<(u64, S
 fn hunt(simulator: Simulator, seeds: RangeInclusive<u64>) -> Option<(u64, String)> {
     match simulator {
         Simulator::Fast => crate::runner::hunt(seeds),
-        Simulator::Shards => crate::redis_clusters::hunt(seeds),
+        Simulator::Shards => crate::sweep::hunt(&crate::redis_clusters::SIMULATOR, seeds),
+        Simulator::Joined => crate::sweep::hunt(&crate::joined::SIMULATOR, seeds),
         #[cfg(feature = "sim")]
         Simulator::Full => crate::full::hunt(seeds),
         #[cfg(not(feature = "sim"))]

@@ -8,6 +8,7 @@ use super::leader_api::{LeaderApi, Working};
 use crate::cluster::peers::Purpose;
 use crate::core::api::{AdminRequest, Write};
 use crate::core::failover_planner::FailoverOptions;
+use crate::core::joined::JoinedAction;
 use crate::core::model::{By, GroupName, Revision};
 use crate::core::planned_work::PlannedRequest;
 use crate::core::settings;
@@ -143,6 +144,7 @@ impl<'a> RequestRow<'a> {
                     PlannedRequest::Drain(drain) => (3, !drain.check),
                     PlannedRequest::Members(_) => (3, true),
                     PlannedRequest::RedisCluster(request) => (5, !request.check),
+                    PlannedRequest::Joined(request) => (5, request.action != JoinedAction::Show),
                     PlannedRequest::Missing(_) => (5, false),
                     PlannedRequest::Status => (3, false),
                 };

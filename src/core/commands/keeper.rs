@@ -41,7 +41,7 @@ pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
             let report = serde_json::from_slice::<KeeperReport>(report);
             let report =
                 report.map_err(|error| errors::refused(format_args!("Invalid report of a keeper: {error}")))?;
-            Ok(write(Write::Keeper(Box::new(KeeperRequest::Report(report)))))
+            Ok(write(Write::Keeper(Box::new(KeeperRequest::Report(Box::new(report))))))
         }
         _ => Err(shape()),
     }

@@ -30,6 +30,7 @@ mod groups;
 mod history;
 mod info;
 mod inherited;
+mod joined;
 mod keeper;
 mod last_lookup;
 mod lost;

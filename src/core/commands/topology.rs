@@ -12,9 +12,11 @@ use crate::core::commands::pools::named;
 use crate::core::commands::{Effect, Session};
 use crate::core::model::{Age, Revision};
 use crate::core::pools::{Pool, PoolServer, Topology};
+use crate::core::pools::{PoolName, Sides};
 use crate::core::proxies::SeenProxy;
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
+use crate::core::state::Regions;
 use crate::core::view::View;
 
 /// Within so long after the start of a node the agents of all proxies report.
@@ -35,6 +37,7 @@ fn reply(view: &View<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
         [] => Ok(list(view, NOTHING)),
         [since, version] if is(since, "since") => Ok(list(view, parse_version(version)?)),
         [pool] => document(view, pool, None),
+        [name, word] if is(word, "sides") => sides(view, name),
         [pool, since, version] if is(since, "since") => document(view, pool, Some((parse_version(version)?, None))),
         [pool, since, version, reads, reads_version] if is(since, "since") && is(reads, "reads") => {
             let known = (parse_version(version)?, Some(parse_version(reads_version)?));
@@ -42,6 +45,20 @@ fn reply(view: &View<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
         }
         _ => Err(errors::subcommand_shape("CFG", &args[1])),
     }
+}
+
+fn sides(view: &View<'_>, name: &[u8]) -> Result<Reply, Reply> {
+    let joined = PoolName::new(name)
+        .ok()
+        .and_then(|name| view.state.joins().pools.get(&name));
+    let (joined, regions) = joined
+        .zip(Regions::of(&view.state))
+        .ok_or(Reply::error(errors::NO_SUCH_POOL))?;
+    let sides = Sides {
+        pools: joined.regions.clone().into_iter().zip(joined.pools.clone()).collect(),
+        regions: regions.networks().collect(),
+    };
+    serde_json::to_vec(&sides).map(Reply::bulk).map_err(errors::refused)
 }
 
 fn is(word: &[u8], expected: &str) -> bool {

@@ -11,7 +11,7 @@ use crate::core::conversations::rollout::{ask_for_settings, due_for_settings, re
 use crate::core::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, instance_changes, key_scan};
 use crate::core::failover_planner::needs_upgrade;
 use crate::core::fleet::{
-    self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, SeenSeeds, SeenSentinels, Surroundings,
+    self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSeeds, SeenSentinels, Surroundings,
 };
 use crate::core::model::{
     Address, Age, By, Facts, Group, GroupConfig, GroupId, GroupName, InstanceLogin, RedisClusterName, Term,
@@ -71,6 +71,8 @@ struct Replies {
     settings: BTreeMap<Address, SeenSettings>,
     /// The seeds of Redis Clusters.
     seeds: BTreeMap<RedisClusterName, SeenSeeds>,
+    /// The instances of pools that are to be joined.
+    joined: BTreeMap<Address, Result<JoinedInstance, String>>,
 }
 
 async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> Replies {
@@ -88,6 +90,7 @@ async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &F
         sentinels: ask_for_sentinels(context, state, request).await,
         settings: settings_of_new_groups(context, state, request).await,
         seeds: ask_seeds(context, state, request).await,
+        joined: super::joined::ask_instances(context, state, request).await,
     }
 }
 
@@ -120,6 +123,7 @@ fn make_plan(
         }
     };
     let proxies = |which: &dyn Fn(&Registry) -> Vec<String>| which(context.registry().of(term, context.now()));
+    let keepers = Vec::from_iter(context.keepers().present(context.now()).map(|keeper| keeper.address));
     let around = Surroundings {
         seen: &replies.facts,
         keys: &keys,
@@ -132,6 +136,8 @@ fn make_plan(
         client_lists: &|pool| context.registry().of(term, context.now()).client_lists(pool),
         sentinels: &replies.sentinels,
         seeds: &replies.seeds,
+        joined: &replies.joined,
+        keepers: &keepers,
         instance: &instance,
     };
     fleet::plan(state, request, &around)

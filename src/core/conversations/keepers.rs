@@ -91,7 +91,9 @@ async fn look(context: &dyn LeaderContext) {
         let losses = keepers.losses(&state, now).into_iter();
         let losses = losses.map(|(group, lost)| Command::LoseWrites { group, lost });
         let found = keepers.found(&state, now).into_iter();
-        found.take(COMMANDS_MAX).chain(losses.take(COMMANDS_MAX)).collect()
+        let joined = keepers.joined_changes(&state, now, state.times(context.times()).log);
+        let news = found.take(COMMANDS_MAX).chain(losses.take(COMMANDS_MAX));
+        joined.into_iter().map(Command::Joined).chain(news).collect()
     };
     for command in news {
         if !context.holds_lease() || state.header().level < command.level() {

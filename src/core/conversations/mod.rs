@@ -21,6 +21,7 @@ mod former_clients;
 mod former_primary;
 mod host_names;
 mod instance_changes;
+mod joined;
 mod keepers;
 mod key_scan;
 mod links;
@@ -86,6 +87,7 @@ pub async fn plan_work(
         PlannedRequest::RegionTakeover(request) => regions::take_over(context, request, by).await,
         PlannedRequest::Members(request) => instance_changes::change(context, request, by).await,
         PlannedRequest::RedisCluster(request) => redis_clusters::request(context, request, by).await,
+        PlannedRequest::Joined(request) => joined::carry_out(context, request, by).await,
         PlannedRequest::Missing(_) | PlannedRequest::Status => Ok(WriteReply::Accepted),
     }
 }

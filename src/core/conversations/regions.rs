@@ -1,5 +1,7 @@
 //! `CFG REGION SWITCH`, `HOME` and `TAKEOVER` on the leader: checks them, and puts what is wanted into the log.
 
+use std::collections::BTreeSet;
+
 use tracing::info;
 
 use crate::core::api::{WriteError, WriteReply};
@@ -8,7 +10,8 @@ use crate::core::conversations::drain::{logins, read_settings};
 use crate::core::conversations::{LeaderContext, LeaderSees};
 use crate::core::model::{By, InstanceLogin};
 use crate::core::planned_work::{SwitchRequest, TakeoverRequest, check_switch, check_takeover};
-use crate::core::state::{Command, PlannedWorkChange, Regions, State};
+use crate::core::pools::PoolName;
+use crate::core::state::{Command, JoinedChange, PlannedWorkChange, Regions, State};
 
 /// Gives the primaries of groups a place in another region.
 pub(super) async fn switch(
@@ -43,6 +46,9 @@ pub(super) async fn switch(
             }
             return Err(WriteError::RefusedWithCode(format!("CANNOTSWITCH {reasons}")));
         }
+        if !decide(&checked, &plan.joined, &request.to).await? {
+            continue;
+        }
         let change = PlannedWorkChange::Wish { groups };
         if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
             let (moves, reason) = (plan.moves, &request.reason);
@@ -51,6 +57,15 @@ pub(super) async fn switch(
             return WriteReply::document(&plan);
         }
     }
+}
+
+/// Has a region decide in joined pools. Returns whether these are still as they were checked.
+async fn decide(checked: &CheckedChange<'_>, names: &BTreeSet<PoolName>, region: &str) -> Result<bool, WriteError> {
+    let change = JoinedChange::Decide {
+        names: names.clone(),
+        region: region.to_owned(),
+    };
+    Ok(names.is_empty() || checked.propose(Command::Joined(change)).await?.is_some())
 }
 
 /// The primaries of all groups that may move, and their replicas in the region that they may move to.
@@ -87,6 +102,9 @@ pub(super) async fn take_over(
         if !plan.refused.is_empty() {
             let reasons = plan.refused.join("; ");
             return Err(WriteError::RefusedWithCode(format!("CANNOTTAKEOVER {reasons}")));
+        }
+        if !decide(&checked, &plan.joined, &request.to).await? {
+            continue;
         }
         let lost = request.lost.clone();
         let change = PlannedWorkChange::TakeOver { lost, takeover };

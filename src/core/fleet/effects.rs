@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
 use super::settings::{rows, text};
-use super::{clients, homes, newcomers, quorum, redis, regions, sentinels};
+use super::{clients, homes, joined, newcomers, quorum, redis, regions, sentinels};
 use crate::core::model::{Group, GroupConfig, GroupName, Mode, OwnSettings, ValueChange};
 use crate::core::settings::{self, Row, TABLE};
 use crate::core::state::{Command, Entry, LEVEL, Outcome, Source, State, apply};
@@ -43,6 +43,7 @@ pub(super) fn describe(draft: &mut Draft<'_>) {
     newcomers::warn(draft, &after);
     regions::warn(draft, &after);
     homes::check(draft, &after);
+    joined::plan(draft, &after);
     clients::warn(draft, &after);
     replaced_defaults(draft, &mut passed_on);
     for ((of, place), (from, to, count)) in passed_on {

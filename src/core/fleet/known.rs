@@ -82,6 +82,7 @@ impl KnownFleet {
                 pool_settings: present.pool_settings.clone(),
                 groups: file.groups.clone(),
                 redis_clusters: present.redis_clusters.clone(),
+                joined: present.joined.clone(),
             },
         };
         if applied.is_none() {

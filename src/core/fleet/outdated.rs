@@ -45,6 +45,8 @@ pub(super) fn check_revision(draft: &mut Draft<'_>) {
         .iter()
         .filter(|(_, cluster)| cluster.on > revision);
     changed.extend(clusters.map(|(name, _)| format!("redis cluster {name}")));
+    let joined = draft.change.joined.iter().filter(|(_, joined)| joined.on > revision);
+    changed.extend(joined.map(|(name, _)| format!("joined {name}")));
     let passed_on = passed_on(draft);
     let history = draft.state.history();
     let inherited = passed_on
@@ -59,7 +61,7 @@ pub(super) fn check_revision(draft: &mut Draft<'_>) {
     }
     let change = &draft.change;
     let groups = change.settings.len() + change.removed.len() + change.members.len();
-    let all = change.pools.len() + change.redis_clusters.len() + groups + passed_on.len();
+    let all = change.pools.len() + change.redis_clusters.len() + change.joined.len() + groups + passed_on.len();
     let mut lines = vec![format!(
         "not applied: {} of {all} was changed after revision {revision}, on which the plan was made",
         changed.len()

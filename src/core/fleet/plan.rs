@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::redis_clusters::{self, SeenSeeds};
 use super::settings::{FileSettings, plan_pools};
 use super::{
-    FleetRequest, GroupSample, InstanceFacts, SeenSentinels, WantedSplit, cancelled, effects, groups, outdated, pools,
-    prune, regions, sentinels, splits, wanted_splits,
+    FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSentinels, WantedSplit, cancelled, effects, groups,
+    outdated, pools, prune, regions, sentinels, splits, wanted_splits,
 };
 use crate::core::model::{Address, Author, Facts, Group, GroupName, Mode, RedisClusterName, Revision, ValueChange};
 use crate::core::planned_work::{GroupData, Newcomers};
@@ -49,6 +49,9 @@ pub struct Surroundings<'a> {
     pub sentinels: &'a BTreeMap<Address, SeenSentinels>,
     /// The seeds of Redis Clusters that are new or have changed.
     pub seeds: &'a BTreeMap<RedisClusterName, SeenSeeds>,
+    /// The instances of pools that are to be joined, and the keepers that run.
+    pub joined: &'a BTreeMap<Address, Result<JoinedInstance, String>>,
+    pub keepers: &'a [Address],
     /// What is known of an instance of a group that exists.
     pub instance: &'a dyn Fn(&Group, Address) -> InstanceFacts,
 }
@@ -182,6 +185,18 @@ pub enum FleetPlanLine {
     /// A Redis Cluster is no longer watched. Its nodes go on.
     RemoveRedisCluster {
         name: RedisClusterName,
+    },
+    /// Two pools are joined, or in another order. The first one decides.
+    JoinPools {
+        name: PoolName,
+        pools: [PoolName; 2],
+        regions: [String; 2],
+        /// The pool that gets all keys of the other one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        fill: Option<PoolName>,
+    },
+    SeparatePools {
+        name: PoolName,
     },
 }
 
@@ -361,7 +376,8 @@ fn check_names(draft: &mut Draft<'_>) {
     for name in draft.request.names() {
         let has_pool = fleet.pools.keys().any(|pool| pool.as_str() == name);
         let has_group = fleet.groups.keys().any(|group| group.as_str() == name);
-        if !has_pool && !has_group && !fleet.redis_clusters.contains_key(name) {
+        let is_joined = fleet.joined.keys().any(|joined| joined.as_str() == name);
+        if !has_pool && !has_group && !is_joined && !fleet.redis_clusters.contains_key(name) {
             draft.refuse(
                 "ERR",
                 &[],

@@ -32,6 +32,12 @@ pub fn present(state: &State) -> Fleet {
             .collect(),
         groups: groups.collect(),
         redis_clusters: clusters.collect(),
+        joined: state
+            .joins()
+            .pools
+            .iter()
+            .map(|(name, joined)| (name.clone(), joined.pools.clone()))
+            .collect(),
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
-use super::redis_clusters;
+use super::{joined, redis_clusters};
 use crate::core::model::{Group, GroupName};
 use crate::core::state::PoolChange;
 use crate::core::text;
@@ -32,16 +32,29 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
     let clusters: Vec<_> = clusters
         .filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name))
         .collect();
-    let count = (groups.len() + pools.len() + clusters.len()) as u64;
+    let sections = Vec::from_iter(
+        state
+            .joins()
+            .pools
+            .iter()
+            .filter(|(name, _)| !fleet.joined.contains_key(*name)),
+    );
+    let count = (groups.len() + pools.len() + clusters.len() + sections.len()) as u64;
     match request.prune {
         None => {
             let names = pools.iter().map(|pool| format!("pool {}", pool.name));
             let names = names.chain(groups.iter().map(|group| format!("group {}", group.name)));
             let clusters = clusters.iter().map(|cluster| format!("redis cluster {}", cluster.name));
-            draft.plan.unlisted = names.chain(clusters).collect();
+            let sections = sections.iter().map(|(name, _)| format!("joined {name}"));
+            draft.plan.unlisted = names.chain(clusters).chain(sections).collect();
         }
         Some(wanted) if wanted != count => {
-            let others = [(pools.len(), "pool"), (clusters.len(), "Redis Cluster")].into_iter();
+            let others = [
+                (pools.len(), "pool"),
+                (clusters.len(), "Redis Cluster"),
+                (sections.len(), "[joined] section"),
+            ]
+            .into_iter();
             let others = others.filter(|(number, _)| *number > 0);
             let pools: String = others
                 .map(|(number, noun)| text::count(number as u64, noun) + " and ")
@@ -54,6 +67,9 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
             clusters
                 .iter()
                 .for_each(|cluster| redis_clusters::remove(draft, cluster));
+            for (name, section) in sections {
+                joined::remove(draft, name, section);
+            }
             for pool in pools {
                 let change = PoolChange {
                     on: pool.changed,

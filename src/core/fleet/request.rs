@@ -33,6 +33,9 @@ pub struct Fleet {
     pub groups: BTreeMap<GroupName, FleetGroup>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis_clusters: BTreeMap<RedisClusterName, RedisClusterConfig>,
+    /// Joined pools. The first of each two decides at first.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub joined: BTreeMap<PoolName, [PoolName; 2]>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +86,9 @@ pub struct FleetRequest {
     /// Proxies for which no step of a split waits.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignore_proxy: Vec<String>,
+    /// Pools whose keys are replaced when they are joined.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fill: Vec<PoolName>,
     /// The nodes may manage groups that Sentinels watch.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub beside_sentinels: bool,
@@ -121,7 +127,8 @@ impl Fleet {
 
 impl FleetRequest {
     pub(super) fn covers_pool(&self, pool: &PoolName) -> bool {
-        self.covers(pool.as_str())
+        let mut joined = self.fleet.joined.iter();
+        self.covers(pool.as_str()) || joined.any(|(name, pools)| pools.contains(pool) && self.covers(name.as_str()))
     }
 
     /// Whether a group is meant: by its own name, or as a server's of a pool that is.

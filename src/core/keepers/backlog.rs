@@ -37,6 +37,8 @@ pub struct StreamRequest {
 }
 
 impl Backlog {
+    pub const MISSING: &str = "it keeps no replication backlog yet: it never had a replica";
+
     /// `first` is the first byte of the backlog, if there is one.
     pub fn read(facts: &Facts, first: Option<u64>) -> Result<Self, &'static str> {
         if facts.loading || (facts.role == Role::Replica && !facts.primary_link_up) {
@@ -51,7 +53,7 @@ impl Backlog {
         Ok(Self {
             id: lineage.replid.to_string(),
             former: former.map(|former| (former.to_string(), facts.second_offset)),
-            first: first.ok_or("it keeps no replication backlog yet: it never had a replica")?,
+            first: first.ok_or(Self::MISSING)?,
             next: facts.primary_offset + 1,
             role: facts.role,
             has_room: false,

@@ -6,6 +6,7 @@ mod data_file;
 mod extent;
 mod followed_primary;
 mod found;
+mod relays;
 mod wanted_replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::core::model::{
-    Address, Age, Fork, Group, GroupConfig, GroupId, GroupName, Instant, Loss, LossCount, Revision, Switch,
+    Address, Age, Fork, Group, GroupConfig, GroupId, GroupName, Instant, Loss, LossCount, Revision, Switch, Timestamp,
 };
 use crate::core::state::{Regions, State};
 
@@ -23,6 +24,10 @@ pub use backlog::{Backlog, StreamRequest};
 pub use data_file::data_file_version;
 pub use extent::{Extent, Ids, Offer};
 pub use followed_primary::{FollowedPrimary, counts_keepers};
+pub use relays::{
+    CLOCK_MS_MAX, CheckReport, CheckedGroup, EXAMPLES_MAX, JoinedReport, KeyExample, OutdatedWrites, Pair, PairSide,
+    add_counts, add_examples,
+};
 pub use wanted_replicas::Counting;
 
 /// A keeper that has been silent for so long passes nothing on.
@@ -39,6 +44,9 @@ pub struct KeptGroups {
     /// What switches may have lost that only a keeper has.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left: BTreeMap<GroupName, LeftBehind>,
+    /// The pairs of joined pools whose relays it runs.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pairs: BTreeMap<GroupName, Pair>,
 }
 
 /// Where a former primary of the region of a keeper was left behind.
@@ -80,17 +88,31 @@ pub struct KeptGroup {
     pub instances: BTreeSet<Address>,
     /// How to log in to them; the other settings have their defaults.
     pub login: GroupConfig,
+    /// It is in a joined pool: its stream gets notes, and relays may read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_joined: bool,
+    /// Its writes are counted for the check that ends then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked_until: Option<Timestamp>,
 }
 
 impl KeptGroups {
-    /// What a keeper at this address follows: the groups with a primary in its region, and replicas in another one.
+    /// What a keeper at this address follows: the groups with a primary in its region, and replicas or a joined pool in another one.
     pub fn of(state: &State, keeper: Address) -> Self {
         let Some(regions) = Regions::of(state) else {
             return Self::default();
         };
         let home = regions.of_ip(keeper.ip);
         let is_at_home = |address: &Address| regions.of_ip(address.ip) == home;
-        let is_its = |group: &&Arc<Group>| is_at_home(&group.primary) && may_have_keeper(group, regions);
+        let is_joined = |group: &Group| !state.joins().pools.is_empty() && state.joined_of(&group.name).is_some();
+        let checked_until = |group: &Group| {
+            let check = state.joins().check.as_ref()?;
+            let mut pools = state.pools_of(&group.name).iter();
+            pools.any(|pool| check.pools.contains(pool)).then_some(check.until)
+        };
+        let is_needed =
+            |group: &Group| may_have_keeper(group, regions) || is_joined(group) || checked_until(group).is_some();
+        let is_its = |group: &&Arc<Group>| is_at_home(&group.primary) && is_needed(group);
         let kept = state.groups().filter(is_its).map(|group| {
             let good = group
                 .replicas()
@@ -102,6 +124,8 @@ impl KeptGroups {
                 sources,
                 instances: group.addresses().copied().collect(),
                 login: login(&group.config),
+                is_joined: is_joined(group),
+                checked_until: checked_until(group),
             };
             (group.name.clone(), kept)
         });
@@ -114,7 +138,13 @@ impl KeptGroups {
             cluster: cluster.map_or_else(String::new, |id| id.0.to_string()),
             groups: kept.collect(),
             left: left.collect(),
+            pairs: relays::pairs_of(state, regions, keeper),
         }
+    }
+
+    /// Of several keepers, the one with the lowest rank serves a group: so the groups are spread, and few move when one is gone.
+    fn rank(keeper: Address, group: &GroupName) -> String {
+        Self::digest(format!("{keeper} {group}").as_bytes())
     }
 
     /// The same for the same content.
@@ -175,6 +205,14 @@ pub struct KeeperReport {
     /// What switches have lost, as far as it had that.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<GroupName, KeptLoss>,
+    /// Its relays, by the names of the joined pools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub joined: BTreeMap<String, JoinedReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<CheckReport>,
+    /// What its clock shows, if it has joined groups: it dates their writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Timestamp>,
 }
 
 /// What a keeper has found and saved of the writes that a switch has lost.
@@ -200,6 +238,9 @@ impl KeeperReport {
             disk_bytes: 0,
             strays: BTreeMap::new(),
             lost: BTreeMap::new(),
+            joined: BTreeMap::new(),
+            check: None,
+            time: None,
         }
     }
 }
@@ -208,7 +249,7 @@ impl KeeperReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeeperRequest {
-    Report(KeeperReport),
+    Report(Box<KeeperReport>),
     List,
 }
 
@@ -245,6 +286,7 @@ impl Keepers {
     pub fn list(&self, now: Instant) -> Vec<KeeperRow> {
         let row = |(report, at): &(KeeperReport, Instant)| {
             let mut report = report.clone();
+            report.time = report.time.map(|time| Timestamp(time.0.saturating_add(now.since(*at))));
             report.left_out.extend(self.counted.iter().cloned());
             KeeperRow {
                 report,
@@ -292,7 +334,7 @@ impl Keepers {
                 // Spread over all of them.
                 _ => fit
                     .into_iter()
-                    .min_by_key(|keeper| KeptGroups::digest(format!("{keeper} {}", group.name).as_bytes())),
+                    .min_by_key(|keeper| KeptGroups::rank(*keeper, &group.name)),
             };
             if wanted != group.keeper {
                 changes.insert(group.id, wanted);
@@ -304,183 +346,4 @@ impl Keepers {
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-    use crate::core::model::testing::{ADDRESSES, member};
-    use crate::core::model::{Member, Timestamp};
-    use crate::core::state::{
-        AppliedFile, Command, Entry, FleetChange, LEVEL, MembersChange, NewMembers, PlannedWorkChange, apply,
-    };
-
-    const NOW: Instant = Instant(100_000);
-
-    /// A group with its primary and a replica in bj, and a replica in nj.
-    fn state() -> State {
-        let mut state = State::default();
-        let zone = |address: Address| vec![format!("{}/32", address.ip)];
-        let names = [("a", "bj"), ("n", "nj"), ("b", "bj")];
-        let file = AppliedFile {
-            zones: ADDRESSES
-                .iter()
-                .zip(names)
-                .map(|(address, (zone_name, _))| (zone_name.to_owned(), zone(*address)))
-                .collect(),
-            regions: BTreeMap::from([
-                ("bj".to_owned(), vec!["a".to_owned(), "b".to_owned()]),
-                ("nj".to_owned(), vec!["n".to_owned()]),
-            ]),
-            ..AppliedFile::default()
-        };
-        let members: BTreeMap<Address, Member> = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
-        let change = FleetChange {
-            file: Some(file),
-            ..FleetChange::default()
-        };
-        let name = GroupName::new("orders").unwrap();
-        let monitor = Command::Monitor {
-            name,
-            primary: ADDRESSES[0],
-            host: None,
-            quorum: 1,
-            settings: Vec::new(),
-        };
-        let learn = |group, on| Command::Learn {
-            group,
-            on,
-            members: members.clone(),
-        };
-        for step in 0..4 {
-            let group = state.groups().next().map(|group| (group.id, group.version));
-            let command = match (step, group) {
-                (0, _) => Command::Raise { level: LEVEL },
-                (1, _) => monitor.clone(),
-                (2, Some((group, on))) => learn(group, on),
-                _ => Command::ApplyFleet {
-                    change: Box::new(change.clone()),
-                },
-            };
-            apply(&mut state, &Entry::new(command, Timestamp(1)));
-        }
-        state
-    }
-
-    fn report(address: Address, faults: &[&str]) -> KeeperReport {
-        KeeperReport {
-            groups: 1,
-            faults: faults
-                .iter()
-                .map(|name| (GroupName::new(name).unwrap(), "down".to_owned()))
-                .collect(),
-            ..KeeperReport::new(Address { port: 6_390, ..address })
-        }
-    }
-
-    #[test]
-    fn a_keeper_follows_groups_that_leave_its_region_and_replicas_before_the_primary() {
-        let state = state();
-        let kept = KeptGroups::of(&state, ADDRESSES[0]);
-        let group = kept.groups.values().next().unwrap();
-        assert_eq!(group.sources, [ADDRESSES[2], ADDRESSES[0]]);
-        assert_eq!(group.instances, ADDRESSES.into());
-        assert!(
-            KeptGroups::of(&state, ADDRESSES[1]).groups.is_empty(),
-            "no primary is there"
-        );
-    }
-
-    #[test]
-    fn a_group_has_a_keeper_at_home_that_is_well() {
-        let mut state = state();
-        let id = state.groups().next().unwrap().id;
-        let mut keepers = Keepers::default();
-        keepers.take(report(ADDRESSES[1], &[]), NOW);
-        assert!(keepers.changes(&state, NOW).is_empty(), "it stands in the other region");
-        keepers.take(report(ADDRESSES[2], &["orders"]), NOW);
-        assert!(keepers.changes(&state, NOW).is_empty(), "it receives nothing");
-        let fit = report(ADDRESSES[0], &[]);
-        keepers.take(fit.clone(), NOW);
-        let changes = keepers.changes(&state, NOW);
-        assert_eq!(changes, [(id, Some(fit.address))].into());
-        apply(
-            &mut state,
-            &Entry::new(Command::Keep { keepers: changes }, Timestamp(2)),
-        );
-        assert!(keepers.changes(&state, NOW).is_empty());
-        let later = NOW.plus(SILENT_MS);
-        assert_eq!(keepers.changes(&state, later), [(id, None)].into(), "it is silent");
-    }
-
-    /// Its last request to the keeper came after it had left, and before it was detached.
-    #[test]
-    fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten() {
-        let mut state = state();
-        let (group, leaves) = (state.groups().next().unwrap().id, ADDRESSES[1]);
-        let mut keepers = Keepers::default();
-        let mut stray = report(ADDRESSES[0], &[]);
-        stray.strays = BTreeMap::from([(GroupName::new("orders").unwrap(), [leaves].into())]);
-        keepers.take(stray, NOW);
-        let new = NewMembers {
-            on: 0,
-            joining: BTreeMap::new(),
-            leaving: [leaves].into(),
-        };
-        let change = |state: &mut State, change| {
-            let change = PlannedWorkChange::Members { group, change };
-            apply(state, &Entry::new(Command::Planned { change }, Timestamp(2)))
-        };
-        change(&mut state, MembersChange::Want(new));
-        let on = state.membership(group).unwrap().version;
-        change(&mut state, MembersChange::Left { on, address: leaves });
-        assert!(!state.group(group).unwrap().members.contains_key(&leaves));
-        assert!(keepers.found(&state, NOW).is_empty());
-        change(&mut state, MembersChange::Forget { address: leaves });
-        assert_eq!(state.outsider(leaves), None);
-        assert!(keepers.found(&state, NOW.plus(1_000)).is_empty());
-        let mut later = |seconds: u64, names_it: bool| {
-            let mut report = report(ADDRESSES[0], &[]);
-            let strays = names_it.then(|| (GroupName::new("orders").unwrap(), [leaves].into()));
-            report.strays = strays.into_iter().collect();
-            let now = NOW.plus(seconds * 1_000);
-            keepers.take(report, now);
-            keepers.found(&state, now).len()
-        };
-        assert_eq!(
-            [later(6, true), later(7, false), later(12, true)],
-            [0; 3],
-            "it was gone meanwhile"
-        );
-    }
-
-    #[test]
-    fn a_replica_that_only_a_keeper_knows_becomes_a_member_again() {
-        let mut state = state();
-        let (orders, abroad) = (GroupName::new("orders").unwrap(), ADDRESSES[1]);
-        let mut keepers = Keepers::default();
-        let mut stray = report(ADDRESSES[0], &[]);
-        stray.strays = BTreeMap::from([(orders.clone(), [abroad].into())]);
-        keepers.take(stray.clone(), NOW);
-        assert!(keepers.found(&state, NOW).is_empty(), "it is a member");
-        let primary = ADDRESSES[0];
-        let monitor = Command::Monitor {
-            name: orders.clone(),
-            primary,
-            host: None,
-            quorum: 1,
-            settings: Vec::new(),
-        };
-        for command in [Command::Remove { name: orders }, monitor] {
-            apply(&mut state, &Entry::new(command, Timestamp(2)));
-        }
-        assert!(keepers.found(&state, NOW).is_empty(), "it may have left a moment ago");
-        let later = NOW.plus(10_000);
-        keepers.take(stray, later);
-        let found = keepers.found(&state, later);
-        assert_eq!(found.len(), 1);
-        for command in found {
-            apply(&mut state, &Entry::new(command, Timestamp(3)));
-        }
-        let group = state.groups().next().unwrap();
-        let members: BTreeSet<Address> = group.members.keys().copied().collect();
-        assert_eq!(members, [primary, abroad].into());
-    }
-}
+mod tests;

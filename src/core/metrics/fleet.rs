@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::exposition::{Exposition, Kind};
+use crate::core::joined::JoinedRow;
 use crate::core::pools::SplitStage;
 use crate::core::proxies::{HANGS, ProxyState, SILENT_MS, SeenProxy};
 use crate::core::status::{FleetStatus, Health, InstanceCounts, RedisClusterRow, RegionRow, Sources, Survey, ZoneRow};
@@ -61,6 +62,62 @@ pub(super) fn write(text: &mut Exposition, view: &View<'_>, sources: &Sources<'_
     regions(text, status);
     splits(text, view);
     redis_clusters(text, status);
+    if is_leader && !status.joined.is_empty() {
+        joined(text, &status.joined);
+    }
+}
+
+fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
+    let mut put = |name, kind, help, value: fn(&JoinedRow) -> u64| {
+        let mut metric = text.metric(name, kind, help);
+        rows.iter()
+            .for_each(|row| metric.value(&[("joined", &row.name)], value(row)));
+    };
+    let help = "Pairs of groups between which no writes are passed on.";
+    put("cfgserver_joined_pairs_stopped", Kind::Gauge, help, JoinedRow::stopped);
+    let help = "The age of the oldest write on its way to the other region, in milliseconds.";
+    put("cfgserver_joined_behind_milliseconds", Kind::Gauge, help, |row| {
+        row.report.behind_ms
+    });
+    put(
+        "cfgserver_joined_keys_unsettled",
+        Kind::Gauge,
+        "Keys that wait for a copy.",
+        |row| row.report.unsettled,
+    );
+    let help = "When the oldest of the last comparisons of all keys ended, in seconds since 1970; 0 before the first.";
+    put(
+        "cfgserver_joined_compared_timestamp_seconds",
+        Kind::Gauge,
+        help,
+        |row| row.report.compared_at.map_or(0, |at| at.0 / 1_000),
+    );
+    put(
+        "cfgserver_joined_writes_total",
+        Kind::Counter,
+        "Writes that were passed on.",
+        |row| row.report.writes,
+    );
+    let help = "Writes that have lost against younger ones.";
+    put("cfgserver_joined_outdated_writes_total", Kind::Counter, help, |row| {
+        row.report.lost.iter().map(|lost| lost.writes).sum()
+    });
+    put(
+        "cfgserver_joined_defects_total",
+        Kind::Counter,
+        "Keys that differed without a reason.",
+        |row| row.report.defects,
+    );
+    let mut metric = text.metric(
+        "cfgserver_joined_conflicts_total",
+        Kind::Counter,
+        "Concurrent writes to one key, by command.",
+    );
+    for row in rows {
+        for (command, conflicts) in &row.report.conflicts {
+            metric.value(&[("joined", &row.name), ("command", command)], conflicts);
+        }
+    }
 }
 
 fn redis_clusters(text: &mut Exposition, status: &FleetStatus) {

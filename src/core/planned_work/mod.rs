@@ -40,6 +40,7 @@ pub use split::{CleanOrder, Cleaned, KeyFate, ScanPlace, SplitPhase, SplitRow, k
 pub use waits::{Waits, waits, waits_for_group};
 pub use watch::{MOVES_AT_ONCE, Observed, PlannedStep, PlannedWatch};
 
+use crate::core::joined::JoinedRequest;
 use crate::core::redis_clusters::{ClusterRequest, MissingReport};
 use document::drain_rows;
 use instance_changes::{group_lines, members_rows, unused_rows};
@@ -58,6 +59,7 @@ pub enum PlannedRequest {
     Members(MembersRequest),
     /// `CFG REDIS-CLUSTER`
     RedisCluster(ClusterRequest),
+    Joined(JoinedRequest),
     /// The primaries of Redis Clusters that a node misses: changes nothing that is replicated.
     Missing(MissingReport),
     /// `CFG CHANGES`: changes nothing; the leader knows what the next step waits for.
@@ -73,7 +75,7 @@ impl PlannedRequest {
             Self::RegionSwitch(request) => &request.reason,
             Self::RegionTakeover(request) => &request.reason,
             Self::RedisCluster(request) => &request.reason,
-            Self::Members(_) | Self::Missing(_) | Self::Status => "",
+            Self::Members(_) | Self::Joined(_) | Self::Missing(_) | Self::Status => "",
         }
     }
 }

@@ -61,13 +61,27 @@ pub struct RegionNetworks {
     pub networks: Vec<String>,
 }
 
-impl TopologyReads {
+/// Which pool a proxy follows under the name of joined pools: the one of its own region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sides {
+    /// By region.
+    pub pools: BTreeMap<String, PoolName>,
+    pub regions: Vec<RegionNetworks>,
+}
+
+impl RegionNetworks {
     /// The region of an address; empty if it is in none.
-    pub fn region_of(&self, ip: IpAddr) -> &str {
+    pub fn region_of(all: &[Self], ip: IpAddr) -> &str {
         let ip = ip.to_canonical();
         let has = |network: &String| network.parse::<Network>().is_ok_and(|network| network.contains(ip));
-        let found = self.regions.iter().find(|zone| zone.networks.iter().any(has));
+        let found = all.iter().find(|zone| zone.networks.iter().any(has));
         found.map_or("", |zone| &zone.region)
+    }
+}
+
+impl TopologyReads {
+    pub fn region_of(&self, ip: IpAddr) -> &str {
+        RegionNetworks::region_of(&self.regions, ip)
     }
 
     /// The replicas of each server that a proxy in region `home` reads from: those there, and all if there is none, or the

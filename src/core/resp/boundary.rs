@@ -29,6 +29,14 @@ impl AnswerLimits {
         answer_bytes_max: 16 << 20,
     };
 
+    /// For values of clients, and lists of their keys.
+    pub const DATA: Self = Self {
+        elements_max: 1 << 20,
+        bulk_bytes_max: 512 << 20,
+        answer_bytes_max: 1 << 30,
+        ..Self::INSTANCE
+    };
+
     /// For other nodes.
     pub const PEER: Self = Self {
         depth_max: 32,

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::redis_clusters;
+use super::{joined, redis_clusters};
 use crate::core::access::{User, UserName};
 use crate::core::defects::{self, Mutation};
 use crate::core::model::{
@@ -195,6 +195,7 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
         Command::OverrideReads { name, address, reads } => reads::override_reads(change, name, *address, reads)?,
         Command::Planned { change: wanted } => planned::apply(change, wanted)?,
         Command::RedisCluster { name, change: wanted } => redis_clusters::apply(change, name, wanted)?,
+        Command::Joined(wanted) => joined::apply(change, wanted)?,
         Command::RollOut(news) => rollout::report(change, news)?,
         Command::Nodes { nodes: all } => nodes::set(change, all),
         Command::Found { cluster, level } => nodes::found(change, cluster, *level),

@@ -17,7 +17,7 @@ use crate::core::pools::PoolName;
 use crate::core::settings;
 use crate::core::state::fleet::REGIONS_LEVEL;
 use crate::core::state::splits::SPLITS_LEVEL;
-use crate::core::state::{FleetChange, PlannedWorkChange, RolloutNews, SharedSetting};
+use crate::core::state::{FleetChange, JOINED_LEVEL, JoinedChange, PlannedWorkChange, RolloutNews, SharedSetting};
 
 /// The clocks of the nodes may differ by so much.
 pub(in crate::core) const CLOCKS_DIFFER_MS: Age = 60_000;
@@ -86,7 +86,7 @@ impl Entry {
 /// | 5 | [`PoolConfig::clients`](crate::core::pools::PoolConfig::clients) |
 /// | 5 | [`Group::histories`](crate::core::model::Group::histories); lost writes of two instances beside one switch; primaries in [`Group::given_up`](crate::core::model::Group::given_up); [`Entry::date`] |
 /// | 5 | [`PoolConfig::requests_per_second`](crate::core::pools::PoolConfig::requests_per_second) |
-/// | 5 | [`Command::RedisCluster`], [`PoolConfig::home`](crate::core::pools::PoolConfig::home) |
+/// | 5 | [`Command::RedisCluster`], [`Command::Joined`], [`PoolConfig::home`](crate::core::pools::PoolConfig::home) |
 pub const LEVEL: u32 = 5;
 /// From this level on nodes keep where a switch has left the history of the former primary, and what was lost.
 pub const FORKS_LEVEL: u32 = 4;
@@ -340,6 +340,8 @@ pub enum Command {
         name: RedisClusterName,
         change: RedisClusterChange,
     },
+    /// An order about joined pools, or the keepers that run their relays.
+    Joined(JoinedChange),
     /// How far the roll-out of Redis settings is.
     RollOut(RolloutNews),
     /// Every node understands the commands up to this level.
@@ -390,6 +392,7 @@ impl Command {
             Self::Bridge { .. } | Self::Keep { .. } => REGIONS_LEVEL,
             Self::OpenSplit { .. } | Self::CompleteSplit { .. } => SPLITS_LEVEL,
             Self::RedisCluster { .. } => REDIS_CLUSTERS_LEVEL,
+            Self::Joined(_) => JOINED_LEVEL,
             Self::ApplyFleet { change } => change.level(),
             Self::Planned { change } => change.level(),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {

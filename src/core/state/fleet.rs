@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::joined::{self, AppliedJoined, JOINED_LEVEL};
 use super::redis_clusters::{self, AppliedRedisCluster, REDIS_CLUSTERS_LEVEL};
 use crate::core::model::{Address, By, GroupName, OwnSettings, RedisClusterName, Revision, RunId, Setting, Timestamp};
 use crate::core::pools::{Pool, PoolConfig, PoolName, Split};
@@ -45,6 +46,9 @@ pub struct FleetChange {
     /// New, changed and removed Redis Clusters.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub redis_clusters: BTreeMap<RedisClusterName, AppliedRedisCluster>,
+    /// Pools that are joined from now on, in another way, or no longer.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub joined: BTreeMap<PoolName, AppliedJoined>,
     /// What the file says besides pools and groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file: Option<AppliedFile>,
@@ -69,6 +73,7 @@ impl FleetChange {
         let regions = self.file.as_ref().is_some_and(|file| !file.regions.is_empty());
         let least = match (limits, splits, regions) {
             _ if !self.redis_clusters.is_empty() => REDIS_CLUSTERS_LEVEL,
+            _ if !self.joined.is_empty() => JOINED_LEVEL,
             (true, ..) => POOL_LIMITS_LEVEL,
             (_, true, _) => SPLITS_LEVEL,
             (.., true) => REGIONS_LEVEL,
@@ -183,6 +188,7 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
         applied,
         members: wanted_members,
         redis_clusters: clusters,
+        joined: sections,
         file,
         rollout,
     } = wanted;
@@ -221,6 +227,9 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
     }
     for (name, wanted) in clusters {
         redis_clusters::configure(change, name, wanted)?;
+    }
+    for (name, wanted) in sections {
+        joined::configure(change, name, wanted)?;
     }
     for name in pools.keys() {
         splits::end_unwanted(change, name)?;

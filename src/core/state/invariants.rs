@@ -21,6 +21,7 @@ pub fn check(state: &State, touched: &Touched) -> Result<(), String> {
         history,
         rollout,
     } = touched;
+    super::joined::check(state)?;
     let mut changed = groups.iter().filter_map(|id| state.group(*id));
     changed.try_for_each(|group| check_group(state, group))?;
     let mut users = users

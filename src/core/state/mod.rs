@@ -20,6 +20,7 @@ mod history;
 mod hosts;
 mod inherit;
 mod invariants;
+mod joined;
 mod lost_writes;
 mod members;
 mod nodes;
@@ -54,6 +55,7 @@ pub use history::{
 };
 pub use inherit::Source;
 pub use invariants::check;
+pub use joined::{AppliedJoined, JOINED_LEVEL, JoinedChange};
 pub use members::{MembersChange, NewMembers};
 pub use outcome::{Applied, Outcome, Rejection, Touched};
 pub use planned::{NewDrain, PlannedWorkChange};

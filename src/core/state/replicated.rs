@@ -22,7 +22,7 @@ use crate::core::model::{
     Address, ClusterId, Drain, Group, GroupId, GroupName, Membership, Node, NodeId, PlannedWork, RedisCluster,
     RedisClusterName, Revision, RunId, Standing, Takeover, Times, Timestamp, is_default,
 };
-use crate::core::pools::{Pool, PoolName};
+use crate::core::pools::{Joins, Pool, PoolName};
 use crate::core::state::record::{RecordKey, decode, encode};
 use crate::core::state::{
     AppliedFile, AppliedGroup, Forgotten, History, Record, RecordError, Rollout, SharedSettings, Touched, check,
@@ -110,6 +110,8 @@ pub struct Header {
     /// The revision of the last change of any user; 0 when there was none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub users_changed: Revision,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub joins: Arc<Joins>,
 }
 
 impl State {

@@ -188,6 +188,10 @@ impl State {
         for host in self.drains().map(|(host, _)| *host).collect::<Vec<_>>() {
             self.take_drain(host);
         }
+        // An order to fill may have been carried out since.
+        for joined in Arc::make_mut(&mut self.header_mut().joins).pools.values_mut() {
+            joined.fill = None;
+        }
         for known in self.redis_clusters().cloned().collect::<Vec<_>>() {
             let mut cluster = Arc::unwrap_or_clone(known);
             cluster.work.cancel();

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{ProxyRow, RedisClusterRow};
+use crate::core::joined::JoinedRow;
 use crate::core::model::{Age, NodeId, PlannedWork, Revision, Timestamp, is_default};
 
 /// Which node a picture is from, and how old it is.
@@ -69,6 +70,9 @@ pub struct FleetStatus {
     /// Groups that no pool uses, counted.
     pub without_pool: GroupCounts,
     pub pools: Vec<PoolRow>,
+    /// Joined pools. How their relays are is added with the proxies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub joined: Vec<JoinedRow>,
     /// The Redis Clusters, those with problems first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub redis_clusters: Vec<RedisClusterRow>,

@@ -15,6 +15,7 @@ impl FleetStatus {
     /// Adds the keepers that are silent, or cannot pass on what they should, and the groups that have none.
     pub fn add_keepers(&mut self, keepers: &[KeeperRow]) {
         self.add_problems(keepers.iter().flat_map(findings));
+        self.add_joined(keepers);
         let present = keepers.iter().filter(|keeper| keeper.silent_ms.is_none());
         let left_out: BTreeSet<&GroupName> = present.flat_map(|keeper| &keeper.report.left_out).collect();
         let left_out: Vec<&GroupName> = left_out.into_iter().collect();

@@ -26,6 +26,7 @@ mod gathered;
 mod group;
 mod groups;
 mod hosts;
+mod joined;
 mod judge;
 mod keepers;
 mod load;

@@ -14,6 +14,7 @@ use super::{
 };
 use super::{places, recent};
 use crate::core::fleet::may_be_in_file;
+use crate::core::joined::JoinedRow;
 use crate::core::model::{Address, Group, GroupName, Node, NodeId};
 use crate::core::settings;
 use crate::core::state::{Regions, State, Zones};
@@ -133,6 +134,7 @@ impl<'a> Survey<'a> {
             groups,
             without_pool,
             pools: pools(state, &health),
+            joined: JoinedRow::all(state),
             redis_clusters: clusters.rows,
             zones: zone_rows(state, &hosts, &zones),
             regions,

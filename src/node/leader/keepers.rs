@@ -9,7 +9,7 @@ pub(super) fn answer(shared: &Shared, request: KeeperRequest) -> Result<WriteRep
     let (mut keepers, now) = (lock(&shared.board.keepers), shared.now());
     match request {
         KeeperRequest::Report(report) => {
-            keepers.take(report, now);
+            keepers.take(*report, now);
             Ok(WriteReply::Accepted)
         }
         KeeperRequest::List => WriteReply::document(&keepers.list(now)),

@@ -54,6 +54,20 @@ impl CommandReader {
         }
     }
 
+    /// A reader of all that Redis accepts from clients by default.
+    pub fn for_any_size(next: u64) -> Self {
+        let limits = Limits {
+            bulk_bytes_max: 512 << 20,
+            elements_max: 1 << 26,
+            request_bytes_max: 1 << 31,
+            ..COMMAND
+        };
+        Self {
+            decoder: Decoder::new(limits),
+            ..Self::new(next, Some(0))
+        }
+    }
+
     /// Takes the next command out of `input`; `None` when more bytes are needed. Only this reader may remove bytes from
     /// `input`.
     pub fn read(&mut self, input: &mut BytesMut) -> Result<Option<StreamCommand>, StreamError> {

@@ -10,10 +10,11 @@ use bytes::Bytes;
 
 use crate::core::model::Fork;
 use crate::core::resp::Reply;
+use crate::core::writes::Effect;
 use crate::redis::replication::key_changes::{Life, key_changes};
 use crate::redis::replication::key_lives::{ByKey, CLOCKS_MS, hash_of};
 use crate::redis::replication::own_writes::{CONNECT_LIMIT, History, HistoryPart, OwnWritesError};
-use crate::redis::replication::{Answers, DeletedKey, Deletion, Effect};
+use crate::redis::replication::{Answers, DeletedKey, Deletion};
 use crate::redis::{Link, LinkError, Target, request};
 
 /// Requests that are sent together: the primary serves clients meanwhile.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::redis::replication::Effect;
+use crate::core::writes::Effect;
 
 /// How long a key lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,6 @@
 //! ```text
 //! HistoryLink     a partial resync: the history of an instance from one byte on
 //! CommandReader   bytes -> commands, each with its database and its place in the history   pure
-//! Effect          what a command does to which keys                                        pure
 //! StreamLink      the same history as bytes, and what comes next; CopyLink: a copy of all data
 //! KeyLives        which deletions in such a history are those of expired keys              pure
 //! WriteTally      the writes in it, counted and as commands                                pure
@@ -12,7 +11,6 @@
 
 mod command_reader;
 mod deletions;
-mod effect;
 mod history_link;
 mod key_changes;
 mod key_lives;
@@ -22,7 +20,6 @@ mod tally;
 
 pub use command_reader::{CommandReader, StreamCommand, StreamError};
 pub use deletions::ask_about_deletions;
-pub use effect::Effect;
 pub use history_link::{HistoryLink, ResyncError};
 pub use key_lives::{Answers, DeletedKey, Deletion, KeyLives};
 pub use own_writes::{Leaver, OwnWritesError, read_own_writes};

@@ -8,8 +8,9 @@ use tokio::sync::mpsc;
 use crate::core::detection::{databases, first_in_backlog, number_in};
 use crate::core::model::{Fork, LossCount, Timestamp};
 use crate::core::resp::Reply;
+use crate::core::writes::Effect;
 use crate::redis::replication::{
-    Answers, Effect, HistoryLink, KeyLives, ResyncError, StreamCommand, WriteTally, ask_about_deletions, last_selected,
+    Answers, HistoryLink, KeyLives, ResyncError, StreamCommand, WriteTally, ask_about_deletions, last_selected,
 };
 use crate::redis::{Link, LinkError, Target, request};
 

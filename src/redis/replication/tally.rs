@@ -5,10 +5,12 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::{Bytes, BytesMut};
 
+use crate::core::joined::is_own_key;
 use crate::core::model::LossCount;
 use crate::core::resp::encode_request;
+use crate::core::writes::Effect;
 use crate::redis::replication::key_lives::hash_of;
-use crate::redis::replication::{CommandReader, Deletion, Effect, KeyLives, StreamCommand};
+use crate::redis::replication::{CommandReader, Deletion, KeyLives, StreamCommand};
 
 /// Commands are handed on in parts of this size.
 const PART_BYTES: usize = 256 << 10;
@@ -30,6 +32,8 @@ enum Transaction {
     None,
     Begins,
     Open,
+    /// A batch of a relay. The other region has its writes, and sends them again.
+    Relayed,
 }
 
 impl WriteTally {
@@ -52,6 +56,14 @@ impl WriteTally {
             Effect::Frame if command.words[0].eq_ignore_ascii_case(b"MULTI") => self.transaction = Transaction::Begins,
             Effect::Frame if command.words[0].eq_ignore_ascii_case(b"EXEC") => self.end_transaction(),
             Effect::Frame => {}
+            Effect::Write(keys)
+                if self.transaction == Transaction::Relayed || keys.iter().any(|key| is_own_key(key)) =>
+            {
+                self.lives.follow(command);
+                if self.transaction == Transaction::Begins {
+                    self.transaction = Transaction::Relayed;
+                }
+            }
             Effect::Write(keys) => match self.lives.follow(command) {
                 Deletion::Expiry => {}
                 Deletion::Unclear => self.count.at_least = true,

@@ -227,6 +227,9 @@ pub struct PoolDocument {
     pub cluster: String,
     /// Name of the pool in the cluster.
     pub pool: String,
+    /// If that is the name of joined pools: the one of them in the region of the proxy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub side: Option<String>,
     pub version: Revision,
     /// Hash, distribution and hash tag.
     #[serde(flatten)]
@@ -252,6 +255,11 @@ pub struct ReadReplicas {
 }
 
 impl PoolDocument {
+    /// The pool that the nodes know it as.
+    pub fn own_pool(&self) -> &str {
+        self.side.as_deref().unwrap_or(&self.pool)
+    }
+
     /// The versions of the document and of its replicas.
     pub fn versions(&self) -> (Revision, Revision) {
         (self.version, self.reads.as_ref().map_or(0, |reads| reads.version))

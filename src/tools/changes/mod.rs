@@ -1,9 +1,10 @@
-//! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region`, `redis-cluster` and `forget-proxy`: planned work.
+//! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region`, `joined`, `redis-cluster` and `forget-proxy`: planned work.
 //!
 //! What does not live here: what is left to do, and how it reads (`core/planned_work`).
 
 mod drain;
 mod failover;
+mod joined;
 mod options;
 mod redis_cluster;
 mod region;
@@ -11,6 +12,8 @@ mod run;
 
 pub use drain::{drain, undrain};
 pub use failover::{FAILOVER_HELP, FailoverOptions, failover};
+pub use joined::{JOINED_HELP, JoinedOptions, joined};
+pub(super) use joined::{joined_table, wait_until_joined};
 pub use options::{
     BALANCE_HELP, BalanceOptions, ChangesWanted, DRAIN_HELP, DrainOptions, DrainedHosts, FORGET_PROXY_HELP,
     ForgetProxyOptions, MoveOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,

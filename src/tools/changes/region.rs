@@ -67,7 +67,11 @@ fn move_primaries(
         if options.check {
             return Ok(LEFT);
         }
-        if !is_confirmed(options.yes, command, "Move them?")? {
+        if !is_confirmed(
+            options.yes,
+            command,
+            if plan.moves > 0 { "Move them?" } else { "Go on?" },
+        )? {
             return Ok(FAILED);
         }
         words.extend(["REASON", &operator.reason]);
@@ -106,7 +110,7 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Nodes) 
         if !plan.refused.is_empty() {
             return Ok(FAILED);
         }
-        if plan.groups == 0 {
+        if plan.groups == 0 && plan.joined.is_empty() {
             return Ok(if plan.stays.is_empty() { DONE } else { LEFT });
         }
         if options.check {
@@ -150,7 +154,9 @@ async fn wait_until_promoted(nodes: &Nodes, json: bool, plan: &TakeoverPlan) -> 
     loop {
         if let Ok(status) = status(nodes).await {
             let mut rows = status.regions.iter();
-            let now_left = rows.find(|row| row.name == plan.lost).map_or(0, |row| row.primaries);
+            let now_left = rows
+                .find(|row| row.name == plan.lost)
+                .map_or(0, |row| row.primaries.saturating_sub(plan.joined_groups));
             if now_left < left {
                 (left, moved_on) = (now_left, clock.now());
             }
@@ -160,7 +166,7 @@ async fn wait_until_promoted(nodes: &Nodes, json: bool, plan: &TakeoverPlan) -> 
         }
         tokio::time::sleep(ASK_EVERY).await;
     }
-    if !json {
+    if !json && plan.groups > 0 {
         let promoted = (plan.groups + expected).saturating_sub(left);
         let seconds = moved_on.since(begun) / 1_000;
         say(&format!(

@@ -54,6 +54,9 @@ pub struct PlanOptions {
     /// A split waits for this proxy no more: you know that it does not use the pool, or is gone; may be repeated
     #[arg(long, value_name = "ADDRESS")]
     pub(super) ignore_proxy: Vec<String>,
+    /// The keys of this pool are replaced when it is joined with another one; may be repeated
+    #[arg(long, value_name = "POOL", value_parser = |name: &str| PoolName::new(name))]
+    pub(super) fill: Vec<PoolName>,
     /// Apply an earlier file, which another one has replaced since
     #[arg(long)]
     pub(super) allow_revert: bool,
@@ -123,7 +126,8 @@ impl PlanOptions {
         let keep = self.keep_foreign_keys.then(|| " --keep-foreign-keys".to_owned());
         let proxies = self.ignore_proxy.iter().map(|proxy| format!(" --ignore-proxy {proxy}"));
         let rest = pools.chain(instances).chain(prune).chain(overwrite).chain(insists);
-        let rest: String = rest.chain(keep).chain(proxies).collect();
+        let filled = self.fill.iter().map(|pool| format!(" --fill {pool}"));
+        let rest: String = rest.chain(keep).chain(proxies).chain(filled).collect();
         self.part() + &rest
     }
 

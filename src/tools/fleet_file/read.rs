@@ -1,6 +1,7 @@
 //! Reads the files of a fleet, with the line of every fault.
 
 mod clients;
+mod joined;
 mod pools;
 mod redis_clusters;
 
@@ -50,7 +51,7 @@ impl Parsed {
     }
 }
 
-const TOP: [&str; 7] = [
+const TOP: [&str; 8] = [
     "cluster",
     "zones",
     "regions",
@@ -58,17 +59,19 @@ const TOP: [&str; 7] = [
     "pools",
     "groups",
     redis_clusters::SECTION,
+    joined::SECTION,
 ];
 const GROUP: [&str; 2] = ["instances", "redis"];
 
 /// What the parts of a file may have, as the manual calls them. Settings of groups may stand in most of them.
-pub fn options() -> [(&'static str, Vec<&'static str>); 6] {
+pub fn options() -> [(&'static str, Vec<&'static str>); 7] {
     [
         ("top", TOP.to_vec()),
         ("`[pools.NAME]`", pools::POOL.to_vec()),
         ("a server", pools::SERVER.to_vec()),
         ("`[groups.NAME]`", GROUP.to_vec()),
         ("`[redis-clusters.NAME]`", redis_clusters::options()),
+        ("`[joined.NAME]`", joined::OPTIONS.to_vec()),
         ("group settings", table::names().collect()),
     ]
 }
@@ -288,8 +291,13 @@ impl Reader {
                         self.redis_cluster(source, &entry);
                     }
                 }
+                (joined::SECTION, DeValue::Table(sections)) => {
+                    for entry in entries(sections) {
+                        self.joined(source, &entry);
+                    }
+                }
                 ("defaults", _) => self.fault(source, entry.at, "expected [defaults], with settings below"),
-                ("zones" | "regions" | "pools" | "groups" | redis_clusters::SECTION, _) => {
+                ("zones" | "regions" | "pools" | "groups" | redis_clusters::SECTION | joined::SECTION, _) => {
                     self.fault(source, entry.at, format!("expected a section: [{}.NAME]", entry.name));
                 }
                 _ => self.unknown(source, "the file", &entry, &TOP),

@@ -26,7 +26,7 @@ use crate::platform::clock::Clock;
 use crate::platform::complain;
 use crate::redis::{self, LinkError};
 use crate::tools::ask::{DONE, FAILED, FLEET_LIMIT, LEFT, Node, USAGE, block_on};
-use crate::tools::changes::{Progress, wait_for_shape};
+use crate::tools::changes::{Progress, wait_for_shape, wait_until_joined};
 use crate::tools::login::Nodes;
 use crate::tools::operator::Operator;
 use crate::tools::{NOTHING_DONE, ask, is_agreed, read_file, say, say_plainly};
@@ -99,6 +99,7 @@ fn request(options: &PlanOptions, parsed: &Parsed) -> FleetRequest {
         keep_foreign_keys: options.keep_foreign_keys,
         ignore_proxy: options.ignore_proxy.clone(),
         beside_sentinels: options.beside_sentinels,
+        fill: options.fill.clone(),
         ..FleetRequest::default()
     }
 }
@@ -247,6 +248,8 @@ pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nod
         for change in &applied.changes {
             if let FleetPlanLine::ReshapeRedisCluster { name, .. } = change {
                 code = code.max(wait_for_shape(nodes, name.as_str(), options.json).await?);
+            } else if let FleetPlanLine::JoinPools { name, .. } = change {
+                code = code.max(wait_until_joined(nodes, name.as_str(), options.json).await?);
             }
         }
         Ok(code)

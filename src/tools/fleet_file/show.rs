@@ -180,6 +180,21 @@ fn put_changes(text: &mut String, plan: &FleetPlan, detail: Detail) {
                 lines.iter().for_each(|line| _ = writeln!(text, "    {line}"));
             }
             FleetPlanLine::RemoveRedisCluster { name } => _ = writeln!(text, "- redis cluster {name}"),
+            FleetPlanLine::JoinPools {
+                name,
+                pools: [one, other],
+                regions: [here, there],
+                fill,
+            } => {
+                let (mark, fill) = fill
+                    .as_ref()
+                    .map_or(('~', String::new()), |pool| ('+', format!("; {pool} is filled")));
+                _ = writeln!(
+                    text,
+                    "{mark} joined {name}: {one} in {here} decides, with {other} in {there}{fill}"
+                );
+            }
+            FleetPlanLine::SeparatePools { name } => _ = writeln!(text, "- joined {name}"),
             FleetPlanLine::ChangeZones => text.push_str("~ zones\n"),
             FleetPlanLine::ChangeRegions => text.push_str("~ regions\n"),
             FleetPlanLine::ChangeSetting { of, value, note } => {

@@ -15,8 +15,9 @@ use super::read::{Parsed, SourceFile, parse};
 use super::table::option;
 use super::to_toml;
 use super::write::{
-    Inline, additions, client_values, key as key_text, list as list_text, lists_section, new_inline_groups, one_server,
-    pool_values, quoted, redis_cluster_section, redis_cluster_values, redis_values, settings_section, values,
+    Inline, additions, client_values, joined_pools, joined_section, key as key_text, list as list_text, lists_section,
+    new_inline_groups, one_server, pool_values, quoted, redis_cluster_section, redis_cluster_values, redis_values,
+    settings_section, values,
 };
 use crate::core::fleet::{Fleet, FleetGroup};
 use crate::core::model::{GroupName, OwnSettings};
@@ -100,6 +101,7 @@ impl<'a> Editor<'a> {
                 "redis-clusters" => {
                     gone.extend(self.redis_clusters(section).into_iter().map(|name| (key.clone(), name)))
                 }
+                "joined" => gone.extend(self.joined(section).into_iter().map(|name| (key.clone(), name))),
                 _ => {}
             }
         }
@@ -131,6 +133,14 @@ impl<'a> Editor<'a> {
         let clusters = self.wanted.redis_clusters.iter();
         for (name, config) in clusters.filter(|(name, _)| !self.file.redis_clusters.contains_key(*name)) {
             add(None, &redis_cluster_section(name, config));
+        }
+        for (name, pools) in self
+            .wanted
+            .joined
+            .iter()
+            .filter(|(name, _)| !self.file.joined.contains_key(*name))
+        {
+            add(None, &joined_section(name, pools));
         }
         // Their instances stand with a server, and now they have settings of their own.
         for (name, group) in &self.wanted.groups {
@@ -203,6 +213,15 @@ impl<'a> Editor<'a> {
                 &redis_cluster_values(wanted).collect(),
                 true,
             );
+            Some(())
+        })
+    }
+
+    /// Answers which pools are joined no longer.
+    fn joined(&self, section: &mut Item) -> Vec<String> {
+        self.parts(section, |editor, key, joined| {
+            let values = |fleet: &Fleet| Some([("pools", joined_pools(fleet.joined.get(key.trim())?))].into());
+            change(joined, &values(editor.file)?, &values(editor.wanted)?, true);
             Some(())
         })
     }

@@ -46,7 +46,18 @@ pub fn to_toml(fleet: &Fleet) -> String {
     for (name, config) in &fleet.redis_clusters {
         text.push_str(&redis_cluster_section(name, config));
     }
+    for (name, pools) in &fleet.joined {
+        text.push_str(&joined_section(name, pools));
+    }
     text
+}
+
+pub(super) fn joined_section(name: &PoolName, pools: &[PoolName; 2]) -> String {
+    format!("\n[joined.{}]\npools = {}\n", key(name.as_str()), joined_pools(pools))
+}
+
+pub(super) fn joined_pools(pools: &[PoolName; 2]) -> String {
+    list(&pools.each_ref().map(ToString::to_string))
 }
 
 /// The groups that stand with their server, with their instances.

@@ -10,6 +10,8 @@
 //!     \----------------- copy ----------------/    a copy of all data is passed on, and not kept
 //! ```
 //!
+//! It also runs the relays of joined pools: `process/joined`.
+//!
 //! A keeper has no state that matters: an empty one begins with what an instance still has in memory. What does not live here:
 //! which replicas get their data through a keeper, which the leader decides.
 

@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use crate::core::model::Timestamp;
 use crate::core::text::count;
-use crate::redis::{Answers, CommandReader, Effect, KeyLives, StreamCommand, StreamError, WriteTally};
+use crate::core::writes::Effect;
+use crate::redis::{Answers, CommandReader, KeyLives, StreamCommand, StreamError, WriteTally};
 
 /// Letters of a key or a command that are shown.
 const LETTERS_MAX: usize = 60;

@@ -4,12 +4,16 @@
 
 mod keys;
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::Value;
 
+use crate::core::joined::JoinedStatus;
+use crate::core::keepers::OutdatedWrites;
 use crate::core::model::{HostPort, Loss, LossCount, Timestamp};
-use crate::core::text::lost;
+use crate::core::text::{count, lost};
 use crate::platform::clock::Clock;
 use crate::platform::{complain, output};
 use crate::redis::request;
@@ -17,6 +21,8 @@ use crate::tools::ask::{DONE, FAILED, Node, block_on, plain};
 use crate::tools::login::Nodes;
 use crate::tools::say_plainly;
 use keys::{keys, lines, living};
+
+const JOINED_LIMIT: Duration = Duration::from_secs(1);
 
 pub const HELP: &str = "\
 Examples:
@@ -52,12 +58,50 @@ pub fn run(options: &LostOptions, nodes: &Nodes) -> anyhow::Result<u8> {
             Ok(reports) => reports,
             Err(refusal) => return Ok(nodes.refused(&refusal)),
         };
-        match (options.json, options.commands) {
-            (_, true) => commands(nodes, &reports).await,
-            (true, _) => json(options, nodes, reports).await,
-            _ => text(options, nodes, &reports).await,
+        let outdated = outdated(nodes, options.group.as_deref()).await;
+        match (options.json, options.commands, outdated.last()) {
+            (_, true, Some(last)) if reports.is_empty() => {
+                complain!("cfgserver: {}", outdated_line(last));
+                Ok(FAILED)
+            }
+            (_, true, _) => commands(nodes, &reports).await,
+            (true, ..) => json(options, nodes, reports, outdated).await,
+            (.., Some(_)) if reports.is_empty() => Ok(say_outdated(&outdated)),
+            _ => Ok(text(options, nodes, &reports).await?.max(say_outdated(&outdated))),
         }
     })
+}
+
+/// The writes to joined pools that have lost against younger ones. Without a leader, or the permission, there are none to show.
+async fn outdated(nodes: &Nodes, group: Option<&str>) -> Vec<OutdatedWrites> {
+    let status = tokio::time::timeout(JOINED_LIMIT, nodes.document::<JoinedStatus>(&["CFG", "JOINED"])).await;
+    let Ok(Ok(Ok(status))) = status else { return Vec::new() };
+    let all = status.joined.into_iter().flat_map(|row| row.report.lost);
+    all.filter(|lost| group.is_none_or(|group| lost.group == group))
+        .collect()
+}
+
+fn outdated_line(lost: &OutdatedWrites) -> String {
+    let (
+        writes,
+        OutdatedWrites {
+            keeper, file, fault, ..
+        },
+    ) = (count(lost.writes, "write"), lost);
+    let fault = if fault.is_empty() {
+        String::new()
+    } else {
+        format!("; not all: {fault}")
+    };
+    format!("{writes} lost against younger ones of the other region, saved by keeper {keeper} in {file}{fault}")
+}
+
+fn say_outdated(all: &[OutdatedWrites]) -> u8 {
+    for lost in all {
+        let (date, time) = lost.at.date_and_time();
+        say_plainly(&format!("{date} {time}  {}: {}\n", lost.group, outdated_line(lost)));
+    }
+    DONE
 }
 
 /// The saved commands of a switch; `None` if no node has saved them.
@@ -103,7 +147,12 @@ async fn commands(nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
     Ok(DONE)
 }
 
-async fn json(options: &LostOptions, nodes: &Nodes, mut reports: Vec<Value>) -> anyhow::Result<u8> {
+async fn json(
+    options: &LostOptions,
+    nodes: &Nodes,
+    mut reports: Vec<Value>,
+    outdated: Vec<OutdatedWrites>,
+) -> anyhow::Result<u8> {
     if options.group.is_some() {
         for report in &mut reports {
             if let Some(commands) = saved(nodes, report).await? {
@@ -111,6 +160,9 @@ async fn json(options: &LostOptions, nodes: &Nodes, mut reports: Vec<Value>) -> 
             }
         }
     }
+    reports.extend(outdated.into_iter().map(|lost| {
+        serde_json::json!({ "group": lost.group, "at": lost.at, "writes": lost.writes, "outdated": true, "keeper": lost.keeper, "keeper-file": lost.file })
+    }));
     say_plainly(&format!("{}\n", serde_json::to_string_pretty(&reports)?));
     Ok(DONE)
 }
@@ -153,14 +205,14 @@ async fn text(options: &LostOptions, nodes: &Nodes, reports: &[Value]) -> anyhow
 /// How much was lost, in words.
 fn loss(report: &Value) -> String {
     let number = |name: &str| report[name].as_u64();
-    let count = number("writes").map(|writes| LossCount {
+    let counted = number("writes").map(|writes| LossCount {
         writes,
         keys: number("keys").unwrap_or_default(),
         bytes: number("bytes").unwrap_or_default(),
         // Nodes before 0.4.0 do not say it.
         at_least: report["at-least"] == true || report["keeper"].is_string(),
     });
-    lost(&count.map_or_else(
+    lost(&counted.map_or_else(
         || Loss::Unknown {
             why: report["unknown"].as_str().unwrap_or("?").into(),
             bytes_max: number("bytes-max"),

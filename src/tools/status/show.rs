@@ -15,6 +15,7 @@ use crate::core::status::{
     RegionRow, SinceApply, ZoneRow,
 };
 use crate::core::text::{are, count, data_size, day_and_time, span};
+use crate::tools::changes::joined_table;
 use crate::tools::fleet_file::Detail;
 use crate::tools::unless_zero;
 
@@ -114,6 +115,11 @@ fn everything(status: &FleetStatus, detail: Detail) -> String {
     let sections = [
         findings,
         groups,
+        // Without the leader, nothing is known of their relays.
+        status
+            .proxies
+            .as_ref()
+            .map_or_else(String::new, |_| joined_table(&status.joined, status.source.time_ms)),
         clusters,
         zones(&status.zones, detail),
         last_line(status),

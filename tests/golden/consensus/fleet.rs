@@ -188,6 +188,7 @@ pub(super) fn change() -> FleetChange {
         splits: BTreeMap::new(),
         file: Some(applied_file()),
         redis_clusters: BTreeMap::new(),
+        joined: BTreeMap::new(),
         rollout: Some(super::rollout::new()),
     }
 }
@@ -205,7 +206,9 @@ pub(super) fn request() -> FleetRequest {
             defaults: own_settings(),
             pool_settings: BTreeMap::from([(pool().name, own_settings())]),
             redis_clusters: BTreeMap::new(),
+            joined: BTreeMap::new(),
         },
+        fill: Vec::new(),
         files: Vec::new(),
         apply: true,
         revision: Some(300),

@@ -3,6 +3,7 @@
 mod fleet;
 mod groups;
 mod history;
+mod joined;
 mod names;
 mod planned;
 mod redis_clusters;

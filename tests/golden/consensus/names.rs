@@ -43,6 +43,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::OverrideReads { .. } => "override reads",
         Command::Planned { .. } => "planned work",
         Command::RedisCluster { .. } => "redis cluster",
+        Command::Joined(_) => "joined",
         Command::RollOut(_) => "roll out",
     }
 }

@@ -349,6 +349,7 @@ pub(super) fn commands() -> Vec<Command> {
     commands.extend([super::planned::commands(), super::splits::commands()].concat());
     commands.extend(super::rollout::commands());
     commands.extend(super::redis_clusters::commands());
+    commands.extend(super::joined::commands());
     commands
 }
 

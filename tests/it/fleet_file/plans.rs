@@ -100,6 +100,8 @@ impl Cluster {
             request,
             &Surroundings {
                 seeds: &BTreeMap::new(),
+                joined: &BTreeMap::new(),
+                keepers: &[],
                 seen: &seen,
                 keys: &keys,
                 newcomers: &newcomers,

@@ -6,6 +6,7 @@
 pub(crate) mod certificates;
 mod client;
 pub(crate) mod cluster;
+mod contents;
 mod folders;
 mod group;
 mod node;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use client::{Client, Value};
 pub(crate) use cluster::Cluster;
+pub(crate) use contents::{conflicting_write, contents, differences};
 pub(crate) use folders::Folders;
 pub(crate) use group::Group;
 pub(crate) use node::{Node, NodeOptions, cfgserver, program, shown};

@@ -113,6 +113,7 @@ impl Node {
             PlannedRequest::RegionSwitch(_) => "operator: region switch",
             PlannedRequest::RegionTakeover(_) => "operator: region takeover",
             PlannedRequest::Members(_) => "operator: instances of a group",
+            PlannedRequest::Joined(_) => "operator: joined pools",
             PlannedRequest::Status => "operator: status",
             PlannedRequest::RedisCluster(_) | PlannedRequest::Missing(_) => "operator: Redis Cluster",
         });

@@ -103,6 +103,8 @@ pub(super) fn found(core: &mut Core) {
 fn apply_first(state: &State, request: &str) -> Command {
     let none = Surroundings {
         seeds: &BTreeMap::new(),
+        joined: &BTreeMap::new(),
+        keepers: &[],
         seen: &BTreeMap::new(),
         keys: &|_| None,
         newcomers: &Newcomers::new(),

@@ -4,8 +4,8 @@ use crate::core::commands::sent_addresses::ListKind;
 use crate::core::commands::spec::Run::{List, Plain};
 use crate::core::commands::spec::{Spec, help};
 use crate::core::commands::{
-    author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, keeper, lost, metrics, pools,
-    proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, status, topology,
+    author, backup, balance, cfg, changes, explain, fleet, groups, history, inherited, joined, keeper, lost, metrics,
+    pools, proxies, reads, redis_cluster, redis_settings, region, replica, sentinel_write, status, topology,
 };
 
 use super::{ROW, cluster, counted};
@@ -152,6 +152,16 @@ pub(super) const REQUESTS: &[Spec] = &counted([
         changes: cluster,
         run: Plain(inherited::inherit),
         ..EARLY_ROW
+    },
+    Spec {
+        name: "cfg|joined",
+        usage: "[<name> [COMPARE|BIG|FILL <pool>|CHECK [<time>]]]",
+        summary: "How far joined pools are, with their conflicts. Or compares them, copies big keys, fills a side, counts what does not fit. JSON.",
+        since: "0.4.0",
+        is_private: true,
+        changes: joined::changes,
+        run: Plain(joined::joined),
+        ..STATE_ROW
     },
     Spec {
         name: "cfg|keeper",
@@ -319,8 +329,8 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|topology",
-        usage: "[<pool>] [SINCE <version> [READS <version>]]",
-        summary: "The document that the proxies of a pool route by, if it is newer than a version.",
+        usage: "[<pool>] [SINCE <version> [READS <version>]|SIDES]",
+        summary: "The document that the proxies of a pool route by, if it is newer than a version. SIDES: the pool of each region, for joined ones.",
         since: "0.2.0",
         leaves_session: true,
         run: Plain(topology::topology),

@@ -76,8 +76,8 @@ export function note(status, one) {
 
 export function problem(status, one) {
   const about = subjects(status, one);
-  // There is one problem of each kind, but for certificates and keepers.
-  const key = `!${one.kind} ${/^(certificate|keeper-)/.test(one.kind) ? one.what + (one.names?.[0] ?? '') : ''}`;
+  // There is one problem of each kind, but for certificates, keepers and joined pools.
+  const key = `!${one.kind} ${/^(certificate|keeper-|joined-)/.test(one.kind) ? one.what + (one.names?.[0] ?? '') : ''}`;
   const { words, command, name } = advice(one.kind, one.count === 1 && about.length === 1 ? about[0][0] : undefined);
   const same = `: ${['cfgserver', ...command, name ?? []].flat().join(' ')}`;
   const text = withoutLists(one.text.endsWith(same) ? one.text.slice(0, -same.length) : one.text);

@@ -3,6 +3,7 @@
 import { begin, fold, h, link, missing, section, state, table, time } from './elements.js';
 import { note } from './findings.js';
 import { history } from './history.js';
+import { joined } from './joined.js';
 import { redisClusters } from './redis_clusters.js';
 import { count, hostOf, percent, size, span, utc } from './words.js';
 
@@ -25,6 +26,7 @@ export function fleet(answers, now) {
       ),
     work(status, answers.get('v1/changes'), now),
     pools(status),
+    joined(status, now),
     redisClusters(status),
     regions(status),
     zones(status),

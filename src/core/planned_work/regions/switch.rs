@@ -12,7 +12,7 @@ use crate::core::planned_work::plan::{by_restarts, proxies_follow};
 use crate::core::planned_work::watch::fleet::Reasons;
 use crate::core::planned_work::wishes::{check_group, refusals, wishes_end};
 use crate::core::planned_work::{InstanceSettings, Observed};
-use crate::core::pools::PoolName;
+use crate::core::pools::{Joined, PoolName};
 use crate::core::state::{Regions, State};
 use crate::core::text::{count, count_that};
 
@@ -48,6 +48,9 @@ pub struct SwitchPlan {
     pub stays: Staying,
     /// Groups whose earlier switch to another region ends.
     pub taken_back: u64,
+    /// Joined pools whose side in the region decides from now on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub joined: BTreeSet<PoolName>,
     /// Proxies that use the groups.
     pub proxies: u64,
     /// How many of them restart for a new primary.
@@ -119,13 +122,26 @@ pub fn check_switch(
             Err(why) => plan.stays.entry(why).or_default().push(group.name.to_string()),
         }
     }
+    let is_meant = |name: &PoolName, joined: &Joined| {
+        let is_all = request.pools.is_empty() && request.groups.is_empty();
+        is_all
+            || joined
+                .pools
+                .iter()
+                .chain([name])
+                .any(|pool| request.pools.contains(pool))
+    };
+    plan.joined = super::turning_to(state, &request.to, is_meant);
     plan.moves = moving.len() as u64;
     plan.proxies = seen.proxies(&moving).len() as u64;
     plan.restarts = seen.restarting_proxies(&moving);
     let nodes = state.nodes().values();
     let here = nodes.filter(|node| regions.of_host(node.host()) == request.to);
     plan.nodes = (here.count() as u64, state.nodes().len() as u64);
-    plan.refused = refusals(state, &moving, seen, times.wall);
+    // Who decides is no step of planned work: nothing moves, and no write waits.
+    if plan.joined.is_empty() || !wishes.is_empty() {
+        plan.refused = refusals(state, &moving, seen, times.wall);
+    }
     (plan, wishes)
 }
 
@@ -134,6 +150,10 @@ impl SwitchRequest {
     pub fn region_for<'a>(&'a self, state: &'a State, group: &Group) -> Option<&'a str> {
         let is_all = self.pools.is_empty() && self.groups.is_empty();
         let in_pool = || state.pools_of(&group.name).iter().any(|pool| self.pools.contains(pool));
+        // The groups of joined pools stay in their regions.
+        if !self.groups.contains(&group.name) && state.joined_of(&group.name).is_some() {
+            return None;
+        }
         match is_all || self.groups.contains(&group.name) || in_pool() {
             true if self.home => state.home_of(&group.name),
             true => Some(&self.to),
@@ -145,7 +165,9 @@ impl SwitchRequest {
 /// The groups that a request is about, each with its next region; or the names in it that lead to none.
 fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'a Group, &'a str)>, Vec<String>> {
     let (pools, groups) = (&request.pools, &request.groups);
-    let unknown_pools = pools.iter().filter(|pool| state.pool(pool.as_str()).is_none());
+    let unknown_pools = pools
+        .iter()
+        .filter(|pool| state.pool(pool.as_str()).is_none() && !state.joins().pools.contains_key(*pool));
     let unknown_groups = groups
         .iter()
         .filter(|group| state.group_named(group.as_str()).is_none());
@@ -234,7 +256,7 @@ fn check_settings(
 impl SwitchPlan {
     /// Whether something is left to do.
     pub fn does_nothing(&self) -> bool {
-        self.moves == 0 && self.taken_back == 0
+        self.moves == 0 && self.taken_back == 0 && self.joined.is_empty()
     }
 
     /// The groups that stay, with the reasons.
@@ -262,6 +284,7 @@ impl SwitchPlan {
             let groups_stay = count_that(self.taken_back, "group", ["stays", "stay"]);
             lines.push(format!("{groups_stay} {there}: the earlier switch ends"));
         }
+        lines.extend(super::deciding_line(&self.joined, &self.to));
         if self.proxies > 0 {
             lines.push(format!(
                 "  {} after each pool{}",

@@ -1,14 +1,17 @@
 //! `CFG REGION TAKEOVER`: what is lost when another region takes over, as far as the node has seen it.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::Staying;
 use crate::core::failover_planner::{Purpose, replica_fault};
-use crate::core::model::{Address, Age, Group, Instant, Takeover, Times, Timestamp, Verdict};
+use crate::core::model::{Address, Age, Group, Instant, Takeover, Times, Timestamp, Verdict, is_default};
 use crate::core::planned_work::instances::GroupView;
 use crate::core::planned_work::placement::Seen;
 use crate::core::planned_work::watch::fleet::Reasons;
 use crate::core::planned_work::{Observed, Waits};
+use crate::core::pools::PoolName;
 use crate::core::state::{Regions, State};
 use crate::core::text::{count, count_that, data_size, span};
 
@@ -37,6 +40,12 @@ pub struct TakeoverPlan {
     pub refused: Vec<String>,
     /// Groups that get a primary in the other region.
     pub groups: u64,
+    /// Joined pools whose side in the other region decides from now on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub joined: BTreeSet<PoolName>,
+    /// Groups of joined pools in the lost region. They stay there: the other region has its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub joined_groups: u64,
     /// Groups without a good replica there, by reason.
     pub stays: Staying,
     /// Groups whose next primary would refuse writes, by reason.
@@ -84,6 +93,7 @@ pub fn check_takeover(
             return (plan, takeover);
         }
     };
+    plan.joined = super::turning_to(state, &request.to, |_, joined| joined.side_in(&request.lost).is_some());
     let mut answering = Vec::new();
     for group in state.groups_by_name() {
         if regions.of_ip(group.primary.ip) != request.lost {
@@ -93,6 +103,10 @@ pub fn check_takeover(
         let primary = sightings.get(&group.primary);
         if primary.is_some_and(|primary| primary.verdict == Verdict::Up) {
             answering.push(group.name.to_string());
+            continue;
+        }
+        if state.joined_of(&group.name).is_some() {
+            plan.joined_groups += 1;
             continue;
         }
         if let Some(why) = group.config.left_alone(times.wall) {
@@ -189,8 +203,16 @@ impl TakeoverPlan {
     /// What happens, and what is lost.
     pub fn summary(&self) -> Vec<String> {
         let (to, lost) = (&self.to, &self.lost);
+        let deciding = super::deciding_line(&self.joined, to);
         if self.groups == 0 && self.stays.is_empty() {
-            return vec![format!("no primary is in {lost}")];
+            let but = if self.joined_groups > 0 {
+                ", but those of joined pools"
+            } else {
+                ""
+            };
+            return std::iter::once(format!("no primary is in {lost}{but}"))
+                .chain(deciding)
+                .collect();
         }
         let mut lines = vec![format!(
             "{} would be promoted in {to}. None of their primaries in {lost} answers, for up to {}.",
@@ -218,6 +240,7 @@ impl TakeoverPlan {
         lines.push(format!(
             "No node can say whether {lost} still takes writes. Cut it off first."
         ));
+        lines.extend(deciding);
         let stays = Reasons(self.stays.clone()).lines().into_iter();
         lines.extend(stays.map(|line| format!("! {line}")));
         let hindered = Reasons(self.hindered.clone()).lines().into_iter();

@@ -27,7 +27,7 @@ type Change = (ObjectKind, Arc<str>, Option<Arc<str>>, Option<Arc<str>>);
 
 /// The changes of one entry, equal ones together.
 #[derive(Default)]
-struct Found {
+pub(super) struct Found {
     changes: BTreeMap<Change, BTreeSet<Arc<str>>>,
     bytes: usize,
     left_out: u64,
@@ -41,7 +41,7 @@ pub(super) struct Object<'a> {
 }
 
 impl Found {
-    fn of<'a>(&'a mut self, kind: ObjectKind, name: &'a str) -> Object<'a> {
+    pub(super) fn of<'a>(&'a mut self, kind: ObjectKind, name: &'a str) -> Object<'a> {
         Object {
             found: self,
             kind,
@@ -426,7 +426,9 @@ fn header(found: &mut Found, old: &Header, new: &Header, now: Timestamp) {
         forgotten: _,
         standing,
         takeovers,
+        joins,
     } = new;
+    super::joined::note(found, &old.joins, joins);
     let mut object = found.of(ObjectKind::Cluster, ObjectKind::CLUSTER);
     object.text("planned-work", old.planned_work.to_string(), planned_work.to_string());
     let [before, after] = [&old.standing, standing].map(|standing| standing.word().to_owned());

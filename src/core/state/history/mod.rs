@@ -4,6 +4,7 @@
 //! itself is no history. Below [`HISTORY_LEVEL`] nothing is kept, because older nodes cannot read the records.
 
 mod changes;
+mod joined;
 mod misdated;
 mod record;
 mod redis_clusters;

@@ -75,6 +75,7 @@ named_enum! {
         /// A keeper; its name is its address. The nodes decide which groups it passes on.
         Keeper = "keeper",
         RedisCluster = "redis cluster",
+        Joined = "joined pool",
     }
 
     pub fn noun;

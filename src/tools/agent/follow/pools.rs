@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::replies::{read_group, read_members};
 use super::{Connection, Connector, HANDSHAKE_LIMIT};
 use crate::core::model::Address;
-use crate::core::pools::TopologyReads;
+use crate::core::pools::{PoolName, RegionNetworks, Sides, TopologyReads};
 use crate::core::resp::Reply;
 use crate::tools::agent::{Config, NeededGroups, PoolDocument, ReadReplicas, Table};
 use crate::tools::ask::request;
@@ -35,8 +35,53 @@ struct SentTopology {
     reads: Option<TopologyReads>,
 }
 
+/// Asks for the topology of a pool, or for that of the own region if joined pools have this name. The outer error is one of the connection.
+pub(super) async fn ask_for_pool(
+    connection: &mut Connection,
+    (cluster, pool): (&str, &str),
+    known: Option<&PoolDocument>,
+    home: &Home,
+    limit: Duration,
+) -> Result<Result<PoolReply, String>, String> {
+    let read = |own: &str, reply: &Reply| {
+        let mut read = read_topology(own, cluster, home, reply).map_err(|fault| fault.to_string());
+        if let (Ok(PoolReply::New(document)), true) = (&mut read, own != pool) {
+            (document.pool, document.side) = (pool.to_owned(), Some(own.to_owned()));
+        }
+        read
+    };
+    let own = known.map_or(pool, PoolDocument::own_pool);
+    let reply = read(own, &connection.ask(topology_request(own, known, home), limit).await?);
+    if reply != Ok(PoolReply::Missing) {
+        return Ok(reply);
+    }
+    let sides = connection
+        .ask(request(&["CFG", "TOPOLOGY", pool, "SIDES"]), limit)
+        .await?;
+    let Some(sides) = sides
+        .as_text()
+        .and_then(|text| serde_json::from_str::<Sides>(text).ok())
+    else {
+        return Ok(reply);
+    };
+    let region = match home {
+        Home::Region(name) => name,
+        Home::Host(ip) => RegionNetworks::region_of(&sides.regions, *ip),
+    };
+    let Some(own) = sides.pools.get(region).map(PoolName::as_str) else {
+        let regions = Vec::from_iter(sides.pools.into_keys()).join(" and ");
+        return Ok(Err(format!(
+            "{pool} are joined pools in {regions}, and this host is in neither: set region in the agent's file"
+        )));
+    };
+    Ok(read(
+        own,
+        &connection.ask(topology_request(own, None, home), limit).await?,
+    ))
+}
+
 /// Asks for the topology of a pool, if it is newer than the known one.
-pub(super) fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Vec<Bytes> {
+fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Vec<Bytes> {
     let (version, reads) = known.map_or((0, 0), PoolDocument::versions);
     // Chosen for another region, before the configuration changed.
     let is_chosen = known
@@ -48,7 +93,7 @@ pub(super) fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &
 }
 
 /// Reads the reply, for a proxy that is at `home`. The topology of another cluster is an error: its servers have other data.
-pub(super) fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Result<PoolReply, ReplyError> {
+fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Result<PoolReply, ReplyError> {
     let sent: SentTopology = match reply {
         Reply::Simple(_) => return Ok(PoolReply::Unchanged),
         Reply::Error(text) if text.contains("No such pool") || text.starts_with("ERR unknown") => {
@@ -175,10 +220,7 @@ async fn ask(connector: &Connector, node: &str, cluster: Option<&str>, needed: &
     let home = connector.home(&connection).await?;
     let mut groups = needed.groups.clone();
     for pool in &needed.pools {
-        let reply = connection
-            .ask(topology_request(pool, None, &home), HANDSHAKE_LIMIT)
-            .await?;
-        match read_topology(pool, &info.cluster, &home, &reply).map_err(|fault| fault.to_string())? {
+        match ask_for_pool(&mut connection, (&info.cluster, pool), None, &home, HANDSHAKE_LIMIT).await?? {
             PoolReply::New(document) => {
                 groups.extend(document.groups());
                 table.learn_pool(*document);

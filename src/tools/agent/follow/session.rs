@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::core::model::Instant;
 use crate::tools::agent::NeededGroups;
-use crate::tools::agent::follow::pools::{Home, ask_for_owners, read_topology, topology_request};
+use crate::tools::agent::follow::pools::{Home, ask_for_owners, ask_for_pool};
 use crate::tools::agent::follow::replies::{
     COORDINATED_CHANNEL, Message, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
     read_group, read_healthy_replicas, read_members, read_message,
@@ -142,7 +142,12 @@ impl<'f> Session<'f> {
                 let switching = &self.follower.board.switching;
                 switching.send_modify(|switching| _ = switching.insert(group, begun));
             }
-            Message::PoolEvent(pool) if self.needed.pools.contains(&pool) => _ = self.due_pools.insert(pool),
+            Message::PoolEvent(pool) => {
+                let known = &self.follower.recorder.saved.table.pools;
+                let is_it =
+                    |name: &&String| **name == pool || known.get(*name).is_some_and(|known| known.own_pool() == pool);
+                self.due_pools.extend(self.needed.pools.iter().filter(is_it).cloned());
+            }
             _ => {}
         }
     }
@@ -229,9 +234,14 @@ impl<'f> Session<'f> {
         let due: Vec<String> = std::mem::take(&mut self.due_pools).into_iter().collect();
         for pool in due {
             let known = self.follower.recorder.saved.table.pools.get(&pool);
-            let request = topology_request(&pool, known.map(AsRef::as_ref), &self.home);
-            let reply = self.requests.ask(request, SILENCE).await?;
-            let reply = read_topology(&pool, &self.cluster, &self.home, &reply).map_err(|fault| fault.to_string());
+            let reply = ask_for_pool(
+                &mut self.requests,
+                (&self.cluster, &pool),
+                known.map(AsRef::as_ref),
+                &self.home,
+                SILENCE,
+            )
+            .await?;
             let moved = self.follower.recorder.pool_replied(&pool, reply);
             let needed = moved.into_iter().filter(|group| self.needed.groups.contains(group));
             self.due.extend(needed);

@@ -337,7 +337,9 @@ impl FollowedPools {
         let mut versions = BTreeMap::new();
         for (pool, runs) in &self.running {
             if let Some(document) = self.saved.pools.get(pool) {
-                let lowest = versions.entry(document.pool.clone()).or_insert_with(|| runs.clone());
+                let lowest = versions
+                    .entry(document.own_pool().to_owned())
+                    .or_insert_with(|| runs.clone());
                 if runs.0 < lowest.0 {
                     lowest.clone_from(runs);
                 }
@@ -351,7 +353,7 @@ impl FollowedPools {
         let mut sums: BTreeMap<String, u64> = BTreeMap::new();
         for pool in self.running.keys() {
             if let (Some(document), Some(number)) = (self.saved.pools.get(pool), numbers.get(pool)) {
-                *sums.entry(document.pool.clone()).or_default() += number;
+                *sums.entry(document.own_pool().to_owned()).or_default() += number;
             }
         }
         sums

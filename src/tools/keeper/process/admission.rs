@@ -98,7 +98,7 @@ impl Keeper {
         Some(found)
     }
 
-    async fn check(&self, kept: &Arc<Kept>, replica: &Replica) -> Result<(), String> {
+    pub(super) async fn check(&self, kept: &Arc<Kept>, replica: &Replica) -> Result<(), String> {
         // Whoever may log in to an instance of the group may have its data.
         let login = replica.login.clone();
         let key = (kept.name.clone(), login.clone());

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 use super::Keeper;
 use crate::core::keepers::KeptGroups;
 use crate::core::resp::Reply;
+use crate::platform::lock;
 use crate::redis::{Link, request};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -69,6 +70,7 @@ async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyh
         },
         _ => bail!("an unexpected reply"),
     }
+    *lock(&keeper.joined.heard_at) = keeper.clock.now();
     // Without a leader nothing is decided, and that passes.
     Ok(())
 }

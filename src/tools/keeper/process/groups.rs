@@ -8,7 +8,7 @@ use tracing::{info, warn};
 
 use super::history::History;
 use super::kept::Kept;
-use super::{Keeper, STOP_LIMIT, folder_of, left_behind, source};
+use super::{Keeper, STOP_LIMIT, folder_of, joined, left_behind, source};
 use crate::core::keepers::{KeeperReport, KeptGroups};
 use crate::core::model::{Address, Age, GroupName};
 use crate::platform::lock;
@@ -40,6 +40,10 @@ impl Groups {
     pub(super) fn of(&self, address: Address) -> Option<Arc<Kept>> {
         let (kept, _) = self.kept.get(self.instances.get(&address)?)?;
         Some(kept.clone())
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<Arc<Kept>> {
+        self.kept.get(name).map(|(kept, _)| kept.clone())
     }
 
     /// The instances with this port.
@@ -81,7 +85,7 @@ impl Keeper {
         }
     }
 
-    async fn apply(&self, wanted: &KeptGroups) {
+    async fn apply(self: &Arc<Self>, wanted: &KeptGroups) {
         let instances = wanted.groups.iter().flat_map(|(name, group)| {
             let own = group.instances.iter();
             own.map(move |address| (*address, name.clone()))
@@ -139,6 +143,7 @@ impl Keeper {
             let tasks = self.tasks.child();
             let following = source::follow(kept.clone(), self.config.tls.clone(), self.followed.clone(), self.clock);
             tasks.spawn_until_stopped("source", following);
+            tasks.spawn_until_stopped("joined", joined::attend(self.clone(), kept.clone()));
             lock(&self.groups).kept.insert(name.clone(), (kept, tasks));
         }
     }
@@ -174,6 +179,9 @@ impl Keeper {
             let known: BTreeSet<&GroupName> = all.iter().map(|kept| &kept.name).collect();
             waiting.extend(wanted.groups.keys().filter(|name| !known.contains(name)).cloned());
         }
+        for (name, why) in self.unnoted() {
+            faults.entry(name).or_insert(why);
+        }
         waiting.retain(|name| !faults.contains_key(name));
         let strays = {
             let mut strays = lock(&self.strays);
@@ -195,6 +203,13 @@ impl Keeper {
             disk_fault: lock(&self.disk_fault).clone(),
             disk_bytes: all.iter().map(|kept| kept.disk_bytes()).sum(),
             lost: lock(&self.lost).clone(),
+            joined: self.joined_reports(),
+            time: wanted
+                .groups
+                .values()
+                .any(|group| group.is_joined)
+                .then(|| self.clock.wall()),
+            check: self.check_report(),
         })
     }
 }

@@ -6,6 +6,7 @@ mod copy;
 mod disk;
 mod groups;
 mod history;
+mod joined;
 mod kept;
 mod left_behind;
 mod log;
@@ -35,6 +36,7 @@ use crate::platform::{lock, net, watch};
 use crate::tools::keeper::KeeperConfig;
 
 use groups::Groups;
+use joined::JoinedWork;
 use kept::Kept;
 use source::Followed;
 
@@ -68,6 +70,7 @@ pub struct Keeper {
     unloadable: Mutex<BTreeMap<(Address, Address), Instant>>,
     /// Addresses from which replicas come, with those at which they are known.
     other_addresses: Mutex<BTreeMap<Address, Address>>,
+    joined: JoinedWork,
     /// No other keeper may write to the folder.
     _lock: File,
 }
@@ -97,6 +100,7 @@ impl Keeper {
             copied: Mutex::default(),
             unloadable: Mutex::default(),
             other_addresses: Mutex::default(),
+            joined: JoinedWork::default(),
             _lock: lock,
         });
         let tasks = &keeper.tasks;
@@ -104,6 +108,7 @@ impl Keeper {
         tasks.spawn_until_stopped("server", server::serve(keeper.clone(), listener, tasks.clone()));
         tasks.spawn_until_stopped("cluster", cluster::follow(keeper.clone()));
         tasks.spawn_until_stopped("groups", groups::follow(keeper.clone()));
+        tasks.spawn_until_stopped("relays", joined::follow(keeper.clone()));
         tasks.spawn_until_stopped("disk", disk::save(keeper.clone()));
         tasks.spawn_until_stopped("left-behind", left_behind::look(keeper.clone()));
         Ok(keeper)
@@ -126,7 +131,9 @@ impl Keeper {
             "# Replication\r\nrole:slave\r\nslave_priority:0\r\nreplica_announced:0\r\n\r\n# Keeper\r\nkeeper_groups:{}\r\n\
              keeper_groups_receiving:{}\r\nkeeper_replicas:{}\r\nkeeper_disk_bytes:{}\r\n",
             report.groups,
-            report.groups - (report.faults.len() + report.waiting.len()) as u64,
+            report
+                .groups
+                .saturating_sub((report.faults.len() + report.waiting.len()) as u64),
             groups.iter().map(replicas).sum::<usize>(),
             report.disk_bytes
         );

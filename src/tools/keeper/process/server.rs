@@ -18,10 +18,15 @@ use super::source;
 use crate::core::keepers::Offer;
 use crate::core::model::Address;
 use crate::core::resp::{Decoder, Limits, Protocol, Reply, Request, encode};
+use crate::platform::lock;
 use crate::platform::net::{Listener, Stream};
 use crate::platform::tasks::Tasks;
 use crate::redis::StreamLink;
 
+/// With this option of `REPLCONF`, a relay of joined pools names the group whose stream it wants.
+pub(super) const RELAY_OPTION: &str = "relay-of";
+/// The refusal for a relay that asks for bytes which the keeper will never have.
+pub(super) const GONE: &str = "that part of the history is gone";
 /// Longest time without a byte from a replica. It acknowledges each second.
 const SILENCE: Duration = Duration::from_secs(60);
 /// How long a replica waits that is ahead of the keeper.
@@ -221,6 +226,9 @@ async fn synchronise(
 ) -> std::io::Result<()> {
     let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
     let (id, offset) = (text(&request[1]), text(&request[2]).parse::<u64>().ok());
+    if let Some((group, from)) = replica.options.get(RELAY_OPTION).zip(offset) {
+        return serve_relay(keeper, stream, replica, group, (&id, from)).await;
+    }
     let address = replica.address(peer);
     let (address, kept) = match keeper.admit(address, replica, &id).await {
         Ok(admitted) => admitted,
@@ -278,6 +286,55 @@ async fn synchronise(
     let ended = pass_on(&kept, stream, begin).await;
     kept.replicas.fetch_sub(1, Ordering::Relaxed);
     ended
+}
+
+/// A relay gets the stream as a replica does, but never a copy, and it acknowledges nothing.
+async fn serve_relay(
+    keeper: &Keeper,
+    mut stream: Stream,
+    replica: &Replica,
+    group: &str,
+    (id, from): (&str, u64),
+) -> std::io::Result<()> {
+    let kept = lock(&keeper.groups)
+        .named(group)
+        .filter(|kept| kept.wanted.borrow().is_joined);
+    let Some(kept) = kept else {
+        return refuse(&mut stream, &format!("it does not follow {group} as a joined group")).await;
+    };
+    if kept.wanted.borrow().login.tls && !stream.is_encrypted() {
+        return refuse(&mut stream, "the group speaks TLS").await;
+    }
+    if let Err(why) = keeper.check(&kept, replica).await {
+        return refuse(&mut stream, &why).await;
+    }
+    let offered = find_offer(&kept, id, Some(from)).await;
+    let earlier = source::earlier(keeper, &kept, id, from).await;
+    if offered.offer != Offer::Stream && earlier.is_none() {
+        let (source, is_gone) = (kept.source(), kept.history().extent().began_behind(id, from));
+        let why = match (source.connected, source.fault) {
+            (Some(_), _) if is_gone => GONE.to_owned(),
+            (None, Some(fault)) => format!("it receives nothing of {group}: {fault}"),
+            _ => format!("it does not have the present history of {group} yet"),
+        };
+        return refuse(&mut stream, &why).await;
+    }
+    stream
+        .write_all(format!("+CONTINUE {}\r\n", offered.id).as_bytes())
+        .await?;
+    stream.flush().await?;
+    pass_on(
+        &kept,
+        stream,
+        Begin {
+            generation: offered.generation,
+            from,
+            earlier,
+            after_copy: false,
+            pause: Duration::ZERO,
+        },
+    )
+    .await
 }
 
 async fn pass_on(kept: &Kept, mut stream: Stream, begin: Begin) -> std::io::Result<()> {

@@ -13,6 +13,7 @@ use super::history::History;
 use super::kept::{Kept, Source};
 use crate::core::detection::{first_in_backlog, parse_info};
 use crate::core::keepers::{Backlog, FollowedPrimary, StreamRequest, counts_keepers};
+use crate::core::model::Role;
 use crate::core::resp::Reply;
 use crate::platform::clock::Clock;
 use crate::platform::tls::Tls;
@@ -41,6 +42,8 @@ pub(super) enum NoStream {
     /// A primary with `min-replicas-to-write`.
     #[error("{}", COUNTS)]
     CountsKeeper,
+    #[error("{}", Backlog::MISSING)]
+    NoBacklog,
     #[error("{0}")]
     Fault(String),
     #[error(transparent)]
@@ -68,6 +71,9 @@ pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock:
                 // Another primary, or another password.
                 _ = wanted.wait_for(|now| now.sources != group.sources || now.login != group.login) => break,
             };
+            if matches!(why, NoStream::NoBacklog) && (group.is_joined || group.checked_until.is_some()) {
+                begin_backlog(&target).await;
+            }
             let before = kept.source();
             let had_connected = before.connected.is_some();
             if had_connected {
@@ -101,6 +107,16 @@ pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock:
         failures = failures.saturating_add(1);
         let pause = RETRY * failures.min(25);
         tokio::time::sleep(pause.min(RETRY_MAX)).await;
+    }
+}
+
+/// A primary keeps a history from the moment when a replica asks for a copy. The groups of joined pools need not have one.
+async fn begin_backlog(target: &Target) {
+    if let Ok(mut link) = Link::connect(target, REPLY_LIMIT).await {
+        // With this capability the primary waits for further replicas before it forks, and this one is gone by then.
+        _ = link.call(&[request(["REPLCONF", "capa", "eof"])], REPLY_LIMIT).await;
+        // It is refused while a reply is on its way.
+        _ = link.call(&[request(["PSYNC", "?", "-1"])], RETRY).await;
     }
 }
 
@@ -189,7 +205,11 @@ pub(super) async fn ask(target: &Target) -> Result<(Link, Backlog), NoStream> {
         return Err(NoStream::CountsKeeper);
     }
     let text = String::from_utf8_lossy(text);
-    let backlog = Backlog::read(&facts, first_in_backlog(&text))?;
+    let first = first_in_backlog(&text);
+    if first.is_none() && facts.role == Role::Primary && facts.lineage.is_some() && !facts.loading {
+        return Err(NoStream::NoBacklog);
+    }
+    let backlog = Backlog::read(&facts, first)?;
     let size = text
         .lines()
         .find_map(|line| line.strip_prefix("repl_backlog_size:")?.trim().parse().ok());

@@ -17,6 +17,8 @@ impl TranscriptNode {
     pub(super) fn fleet(&mut self, request: &FleetRequest) -> Result<WriteReply, WriteError> {
         let around = Surroundings {
             seeds: &BTreeMap::new(),
+            joined: &BTreeMap::new(),
+            keepers: &[],
             seen: &BTreeMap::new(),
             keys: &|_| None,
             newcomers: &BTreeMap::new(),

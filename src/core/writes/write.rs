@@ -1,0 +1,397 @@
+//! Which parts of its keys a write replaces, adds to or changes. Two writes can be applied in either order if their parts allow it.
+//!
+//! A command that is not listed here changes the whole of each key that [`Effect`] names.
+
+use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
+
+use super::Effect;
+
+/// Lua passes at most 8,000 words to a command, and ends the script at a longer one.
+pub const WORDS_MAX: usize = 7_000;
+
+/// The type of a value with members. A string has one member, without a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    String,
+    Hash,
+    Set,
+    SortedSet,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The value and the time to live.
+    Whole,
+    /// The time to live.
+    Time,
+    Member(Kind, Bytes),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    /// The result does not depend on what was there.
+    Replaces,
+    /// It replaces or removes the part, with a result that depends on the rest of the key: the last member takes the key with it.
+    Edits,
+    /// The order of several additions does not matter.
+    Adds,
+    /// The result depends on what was there.
+    Changes,
+    /// The key is a source of another one.
+    Reads,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Touch {
+    pub key: Bytes,
+    pub part: Part,
+    pub way: Way,
+}
+
+/// What the result for a key depends on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// The key itself.
+    Own,
+    /// All keys of the command.
+    Linked,
+    /// Keys that it does not name, or the moment at which it runs.
+    Unknown,
+}
+
+/// A command that changes keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    pub words: Vec<Bytes>,
+    /// Never empty. A command that repeats its arguments for several members or keys has one for each.
+    pub touches: SmallVec<[Touch; 1]>,
+    pub reach: Reach,
+    /// It gives its key a moment of expiry, which may have passed when it is applied elsewhere.
+    pub has_time: bool,
+    repeated: Option<Repeated>,
+}
+
+/// From the word `first` on, each `step` words can stand without the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Repeated {
+    first: usize,
+    step: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Form {
+    /// Each key, one in so many words, is replaced.
+    Keys(usize),
+    /// Members behind the key: one in `step` words, at this place among them.
+    Members(Kind, Way, usize, usize),
+    /// Elements behind the key.
+    Elements,
+    Counter,
+    /// A number for the member at this place is added.
+    MemberCounter(Kind, usize),
+    Set,
+    Restore,
+    Time,
+    /// It reads the keys from this place on: all, or as many as the number before says.
+    Store(usize),
+    CountedStore,
+    /// It reads the key at this place.
+    Source(usize),
+    Unknown,
+}
+
+/// No name here is longer.
+const NAME_BYTES_MAX: usize = 24;
+
+fn form(name: &[u8]) -> Option<Form> {
+    let mut upper = [0; NAME_BYTES_MAX];
+    let upper = upper.get_mut(..name.len())?;
+    upper.copy_from_slice(name);
+    upper.make_ascii_uppercase();
+    Some(match &*upper {
+        b"SET" => Form::Set,
+        b"DEL" | b"UNLINK" => Form::Keys(1),
+        b"MSET" => Form::Keys(2),
+        b"INCR" | b"DECR" | b"INCRBY" | b"DECRBY" => Form::Counter,
+        b"HINCRBY" => Form::MemberCounter(Kind::Hash, 2),
+        b"ZINCRBY" => Form::MemberCounter(Kind::SortedSet, 3),
+        b"HSET" | b"HMSET" => Form::Members(Kind::Hash, Way::Replaces, 2, 0),
+        b"HDEL" => Form::Members(Kind::Hash, Way::Edits, 1, 0),
+        b"SADD" => Form::Members(Kind::Set, Way::Adds, 1, 0),
+        b"SREM" => Form::Members(Kind::Set, Way::Edits, 1, 0),
+        b"ZADD" => Form::Members(Kind::SortedSet, Way::Replaces, 2, 1),
+        b"ZREM" => Form::Members(Kind::SortedSet, Way::Edits, 1, 0),
+        b"RPUSH" | b"LPUSH" | b"RPUSHX" | b"LPUSHX" | b"PFADD" => Form::Elements,
+        b"PEXPIREAT" | b"PERSIST" => Form::Time,
+        b"RESTORE" => Form::Restore,
+        b"SUNIONSTORE" | b"SINTERSTORE" | b"SDIFFSTORE" | b"PFMERGE" => Form::Store(2),
+        b"BITOP" => Form::Store(3),
+        b"ZUNIONSTORE" | b"ZINTERSTORE" | b"ZDIFFSTORE" => Form::CountedStore,
+        b"COPY" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => Form::Source(1),
+        b"ZRANGESTORE" | b"GEOSEARCHSTORE" => Form::Source(2),
+        // A member or a second key whose time has passed is removed without a trace.
+        b"SORT" | b"HPEXPIREAT" | b"HSETEX" | b"MSETEX" => Form::Unknown,
+        _ => return None,
+    })
+}
+
+fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
+    std::str::from_utf8(word).ok()?.parse().ok()
+}
+
+impl Write {
+    /// `None` for a command that changes no key.
+    pub fn of(words: Vec<Bytes>) -> Option<Self> {
+        let form = form(words.first()?);
+        let mut write = Self {
+            words,
+            touches: SmallVec::new(),
+            reach: Reach::Own,
+            has_time: false,
+            repeated: None,
+        };
+        if form.and_then(|form| write.read(form)).is_none() {
+            write.touches.clear();
+            write.repeated = None;
+            write.change_whole_keys();
+        }
+        (!write.touches.is_empty()).then_some(write)
+    }
+
+    pub fn deletion(key: Bytes) -> Self {
+        Self {
+            words: vec![Bytes::from_static(b"DEL"), key.clone()],
+            touches: smallvec![touch(&key, Part::Whole, Way::Replaces)],
+            reach: Reach::Own,
+            has_time: false,
+            repeated: Some(Repeated { first: 1, step: 1 }),
+        }
+    }
+
+    fn change_whole_keys(&mut self) {
+        let Effect::Write(keys) = Effect::of(&self.words) else {
+            return;
+        };
+        let whole = |key| touch(&Bytes::copy_from_slice(key), Part::Whole, Way::Changes);
+        self.touches.extend(keys.into_iter().map(whole));
+        if self.touches.len() > 1 && self.reach == Reach::Own {
+            self.reach = Reach::Linked;
+        }
+    }
+
+    /// `None` if the words do not have the plain form.
+    fn read(&mut self, form: Form) -> Option<()> {
+        let (words, key) = (&self.words, self.words.get(1)?);
+        let has = |from: usize, option: &str| {
+            let mut options = words.iter().skip(from);
+            options.any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+        };
+        let value = Part::Member(Kind::String, Bytes::new());
+        let (part, way) = match form {
+            Form::Keys(step) => {
+                self.repeated = Some(Repeated { first: 1, step });
+                let keys = words[1..].iter().step_by(step);
+                self.touches
+                    .extend(keys.map(|key| touch(key, Part::Whole, Way::Replaces)));
+                return Some(());
+            }
+            Form::Members(kind, way, step, place) => {
+                // The options of `ZADD` stand where its first score would.
+                let has_option = place > 0 && is_zadd_option(words.get(2)?);
+                if has_option || words.len() < 3 || (words.len() - 2) % step != 0 {
+                    return None;
+                }
+                self.repeated = Some(Repeated { first: 2, step });
+                let members = words[2 + place..].iter().step_by(step);
+                self.touches
+                    .extend(members.map(|member| touch(key, Part::Member(kind, member.clone()), way)));
+                return Some(());
+            }
+            Form::Elements => {
+                self.repeated = Some(Repeated { first: 2, step: 1 });
+                (Part::Whole, Way::Changes)
+            }
+            Form::Counter => (value, Way::Adds),
+            Form::MemberCounter(kind, place) => {
+                // A sum of fractions depends on their order.
+                let is_whole = number::<i64>(words.get(5 - place)?).is_some();
+                let way = if is_whole { Way::Adds } else { Way::Changes };
+                (Part::Member(kind, words.get(place)?.clone()), way)
+            }
+            Form::Set => {
+                self.has_time = has(3, "PXAT");
+                let keeps_time = has(3, "KEEPTTL");
+                let known = 3 + 2 * usize::from(self.has_time) + usize::from(keeps_time);
+                let way = match words.len().checked_sub(known)? {
+                    0 => Way::Replaces,
+                    1 if has(3, "XX") => Way::Edits,
+                    _ => Way::Changes,
+                };
+                (if keeps_time { value } else { Part::Whole }, way)
+            }
+            Form::Restore => {
+                self.has_time = words.get(2)? != "0";
+                (
+                    Part::Whole,
+                    if has(4, "REPLACE") { Way::Replaces } else { Way::Changes },
+                )
+            }
+            Form::Time => {
+                self.has_time = words.len() > 2;
+                (Part::Time, if words.len() > 3 { Way::Edits } else { Way::Replaces })
+            }
+            Form::Store(from) => return self.read_sources(from..words.len()),
+            Form::CountedStore => return self.read_sources(3..number::<usize>(words.get(2)?)?.checked_add(3)?),
+            Form::Source(place) => return self.read_sources(place..place + 1),
+            Form::Unknown => {
+                self.reach = Reach::Unknown;
+                return None;
+            }
+        };
+        self.touches.push(touch(key, part, way));
+        Some(())
+    }
+
+    fn read_sources(&mut self, places: std::ops::Range<usize>) -> Option<()> {
+        self.change_whole_keys();
+        self.reach = Reach::Linked;
+        let sources = self.words.get(places).filter(|_| !self.touches.is_empty())?;
+        self.touches
+            .extend(sources.iter().map(|key| touch(key, Part::Whole, Way::Reads)));
+        Some(())
+    }
+
+    pub fn is(&self, name: &str) -> bool {
+        self.words[0].eq_ignore_ascii_case(name.as_bytes())
+    }
+
+    pub fn is_deletion(&self) -> bool {
+        self.is("DEL") || self.is("UNLINK")
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.touches.iter().map(|touch| &touch.key)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.words.iter().map(Bytes::len).sum()
+    }
+
+    /// The command with only some of its touches; `None` without any. One that cannot be divided stays only if all are wanted.
+    pub fn only(&self, mut is_wanted: impl FnMut(&Touch) -> bool) -> Option<Self> {
+        let repeated = self.repeated.filter(|_| self.touches.len() > 1);
+        let Some(Repeated { first, step }) = repeated else {
+            return self.touches.iter().all(is_wanted).then(|| self.clone());
+        };
+        let parts = self.words[first..].chunks(step).zip(&self.touches);
+        let parts = parts.filter(|(_, touch)| is_wanted(touch)).flat_map(|(words, _)| words);
+        let words: Vec<Bytes> = self.words[..first].iter().chain(parts).cloned().collect();
+        Self::of(Some(words).filter(|words| words.len() > first)?)
+    }
+
+    /// Commands of at most [`WORDS_MAX`] words with the same effect; `None` if there are none.
+    pub fn pieces(&self) -> Option<SmallVec<[Vec<Bytes>; 1]>> {
+        if self.words.len() <= WORDS_MAX {
+            return Some(smallvec![self.words.clone()]);
+        }
+        let Repeated { first, step } = self.repeated?;
+        let rests = self.words[first..].chunks((WORDS_MAX - first) / step * step);
+        Some(rests.map(|rest| [&self.words[..first], rest].concat()).collect())
+    }
+}
+
+fn is_zadd_option(word: &[u8]) -> bool {
+    let options = ["NX", "XX", "GT", "LT", "CH", "INCR"];
+    options
+        .iter()
+        .any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+fn touch(key: &Bytes, part: Part, way: Way) -> Touch {
+    let key = key.clone();
+    Touch { key, part, way }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn write(command: &str) -> Option<Write> {
+        Write::of(command.split(' ').map(|word| word.to_owned().into()).collect())
+    }
+
+    fn shown(write: &Write) -> String {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let touch = |touch: &Touch| match &touch.part {
+            Part::Whole => format!("{:?} {}", touch.way, text(&touch.key)),
+            Part::Time => format!("{:?} time of {}", touch.way, text(&touch.key)),
+            Part::Member(_, member) => format!("{:?} {}.{}", touch.way, text(&touch.key), text(member)),
+        };
+        let mut parts: Vec<String> = write.touches.iter().map(touch).collect();
+        parts.extend((write.reach != Reach::Own).then(|| format!("{:?}", write.reach)));
+        parts.extend(write.has_time.then(|| "timed".to_owned()));
+        parts.join(", ")
+    }
+
+    #[test]
+    fn a_command_names_the_parts_that_it_touches() {
+        for (command, expected) in [
+            ("set k NX", "Replaces k"),
+            ("SET k v PXAT 5", "Replaces k, timed"),
+            ("SET k v KEEPTTL", "Replaces k."),
+            ("SET k v XX PXAT 5", "Edits k, timed"),
+            ("SET k v NX", "Changes k"),
+            ("SET k v IFEQ XX", "Changes k"),
+            ("UNLINK a b", "Replaces a, Replaces b"),
+            ("MSET a 1 b 2", "Replaces a, Replaces b"),
+            ("MSETNX a 1 b 2", "Changes a, Changes b, Linked"),
+            ("DECRBY k 2", "Adds k."),
+            ("HINCRBY k m 2", "Adds k.m"),
+            ("ZINCRBY k 2 m", "Adds k.m"),
+            ("ZINCRBY k 0.1 m", "Changes k.m"),
+            ("HSET k a 1 b 2", "Replaces k.a, Replaces k.b"),
+            ("HDEL k a b", "Edits k.a, Edits k.b"),
+            ("SADD k a", "Adds k.a"),
+            ("ZADD k -inf a 2 b", "Replaces k.a, Replaces k.b"),
+            ("ZADD k gt CH 1 a", "Changes k"),
+            ("RPUSH k a b", "Changes k"),
+            ("PEXPIREAT k 5", "Replaces time of k, timed"),
+            ("PEXPIREAT k 5 GT", "Edits time of k, timed"),
+            ("PERSIST k", "Replaces time of k"),
+            ("RESTORE k 5 dump REPLACE ABSTTL", "Replaces k, timed"),
+            ("RESTORE k 0 REPLACE", "Changes k"),
+            ("RENAME a b", "Changes a, Changes b, Linked"),
+            ("COPY a b REPLACE", "Changes b, Reads a, Linked"),
+            ("BITOP AND to a b", "Changes to, Reads a, Reads b, Linked"),
+            ("ZUNIONSTORE to 1 a WEIGHTS 2", "Changes to, Reads a, Linked"),
+            ("SORT a BY w_* STORE to", "Changes to, Unknown"),
+            ("A.COMMAND.OF.SOME.MODULE.WITH.A.LONG.NAME k v", "Changes k"),
+        ] {
+            assert_eq!(shown(&write(command).unwrap()), expected, "{command}");
+        }
+        for command in ["PING", "PUBLISH c m", "FLUSHALL", "FUNCTION LOAD text", "SET"] {
+            assert_eq!(write(command), None, "{command}");
+        }
+    }
+
+    #[test]
+    fn a_command_is_divided_by_members_and_by_length() {
+        let is_not_a = |touch: &Touch| touch.key != "a" && !matches!(&touch.part, Part::Member(_, name) if name == "a");
+        for (command, rest) in [
+            ("ZADD k 1 a 2 b", write("ZADD k 2 b")),
+            ("MSET a 1 b 2", write("MSET b 2")),
+            ("HDEL k a a", None),
+            ("RENAME a b", None),
+            ("RPUSH k a b", write("RPUSH k a b")),
+        ] {
+            assert_eq!(write(command).unwrap().only(is_not_a), rest, "{command}");
+        }
+        let pairs = " m v".repeat(WORDS_MAX);
+        let pieces = write(&format!("HSET k{pairs}")).unwrap().pieces().unwrap();
+        assert_eq!(Vec::from_iter(pieces.iter().map(Vec::len)), [WORDS_MAX, WORDS_MAX, 6]);
+        assert!(pieces.iter().all(|piece| piece[..4] == ["HSET", "k", "m", "v"]));
+        assert_eq!(write(&format!("XADD k 1-1{pairs}")).unwrap().pieces(), None);
+    }
+}

@@ -1,0 +1,214 @@
+//! Joined pools on real instances, with clients that write in both regions.
+
+mod bad_input;
+mod regions;
+mod writers;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::world::{FAILOVER, Lab, SOON, release, wait_until};
+use regions::{BJ, NJ, Regions};
+use writers::Writers;
+
+macro_rules! with_releases {
+    ($($name:ident: $server:expr,)*) => {$(
+        mod $name {
+            #[test]
+            fn both_regions_become_equal_and_sums_stay_exact() {
+                super::on($server, super::become_equal);
+            }
+
+            #[test]
+            fn users_who_change_region_during_a_cut_find_their_newest_data() {
+                super::on($server, super::change_region);
+            }
+        }
+    )*};
+}
+
+with_releases! {
+    redis_7: Some("redis-server".into()),
+    redis_8: super::release("8"),
+    valkey_8: super::release("valkey-8"),
+    valkey_9: super::release("valkey-9"),
+}
+
+fn on(server: Option<PathBuf>, test: fn(&Lab, &Path)) {
+    if let Some((lab, server)) = Lab::open().zip(server) {
+        test(&lab, &server);
+    }
+}
+
+fn become_equal(lab: &Lab, server: &Path) {
+    let mut regions = Regions::start(lab, server, 1);
+    regions.fill(BJ, "old:", 600);
+    let first = Writers::start(&regions, &[BJ]);
+    regions.join();
+    let mut sum = first.stop();
+    let writers = Writers::start(&regions, &[BJ, NJ]);
+    for side in [NJ, BJ] {
+        writers.go_on();
+        regions.keepers[side].kill();
+        writers.go_on();
+        regions.keepers[side].restart();
+        regions.wait_running();
+    }
+    for region in ["nj", "bj"] {
+        regions.expect(&["region", "switch", region, "--pool", "carts", "--yes"], 0, "");
+        wait_until("the other region decides", FAILOVER, || {
+            let row = regions.row();
+            row["regions"][0] == region && row["running"] == 1 && row["turned"] == 0
+        });
+        writers.go_on();
+    }
+    sum += writers.stop();
+    let all = regions.wait_equal();
+    assert_eq!(regions.get(NJ, "sum"), sum.to_string());
+    assert!(all > 600);
+    regions.expect(&["joined", "carts", "--compare"], 0, "all keys equal");
+    regions.expect(&["status"], 0, "DECIDES");
+}
+
+fn change_region(lab: &Lab, server: &Path) {
+    let mut regions = Regions::joined(lab, server, 1);
+    regions.call(BJ, &["SET", "session", "open", "PX", "9000"]);
+    regions.call(NJ, &["SET", "other session", "open", "PX", "9000"]);
+    regions.call(BJ, &["SET", "ended", "open"]);
+    regions.call(NJ, &["SET", "cache", "old", "PX", "6000"]);
+    regions.wait_equal();
+
+    regions.cut();
+    regions.call(NJ, &["PEXPIRE", "session", "600000"]);
+    regions.call(BJ, &["PEXPIRE", "other session", "600000"]);
+    for (side, key, value) in [(BJ, "cart:1", "old"), (NJ, "cart:2", "old")] {
+        regions.call(side, &["SET", key, value]);
+        regions.call(side, &["INCR", "sum"]);
+    }
+    regions.call(NJ, &["SET", "ended", "extended"]);
+    wait_until("the keys have expired where nobody extended them", SOON, || {
+        regions.get(BJ, "session").is_empty() && regions.get(NJ, "other session").is_empty()
+    });
+    assert_eq!([BJ, NJ].map(|side| regions.get(side, "cache")), ["", ""]);
+    regions.call(NJ, &["SET", "cart:1", "new"]);
+    regions.call(BJ, &["SET", "cart:2", "new"]);
+    regions.call(BJ, &["DEL", "ended"]);
+    regions.call(BJ, &["SET", "cache", "new"]);
+    std::thread::sleep(Duration::from_millis(1_500));
+    regions.mend();
+
+    regions.wait_equal();
+    let keys = ["cart:1", "cart:2", "sum", "session", "other session", "ended", "cache"];
+    assert_eq!(
+        keys.map(|key| regions.get(NJ, key)),
+        ["new", "new", "2", "open", "open", "", "new"]
+    );
+    wait_until("the writes that have lost are listed", SOON, || {
+        regions.run(&["lost", "carts-nj-s1"]).1.contains("2 writes")
+    });
+    let file = regions.row()["lost"][0]["file"].as_str().unwrap().to_owned();
+    let saved = std::fs::read_to_string(file).unwrap();
+    assert!(saved.contains("cart:2\r\n$3\r\nold"), "{saved}");
+}
+
+#[test]
+fn sums_survive_the_death_of_each_primary_with_a_replica_that_was_behind() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 2);
+    let mut sum = 0;
+    for side in [NJ, BJ] {
+        let writers = Writers::start(&regions, &[BJ, NJ]);
+        writers.go_on();
+        // The replica misses all that follows, and cannot come back for it.
+        regions.instances[side][1].freeze();
+        regions.call(side, &["CLIENT", "KILL", "TYPE", "replica"]);
+        writers.go_on();
+        sum += writers.stop();
+        regions.wait_equal();
+        regions.instances[side][0].kill();
+        regions.instances[side][1].thaw();
+        regions.wait_for_failover(side);
+        regions.wait_equal();
+        assert_eq!(regions.get(side, "sum"), sum.to_string());
+    }
+    regions.expect(&["joined", "carts", "--compare"], 0, "all keys equal");
+}
+
+#[test]
+fn a_region_that_is_empty_again_is_filled_and_never_copied_from() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
+    regions.fill(BJ, "old:", 1_000);
+    assert_eq!(regions.wait_equal(), 1_000);
+    for side in [BJ, NJ] {
+        regions.call(side, &["FLUSHALL"]);
+        assert_eq!(regions.wait_equal(), 1_000);
+        regions.instances[side][0].kill();
+        regions.instances[side][0].restart_empty();
+        assert_eq!(regions.wait_equal(), 1_000);
+    }
+
+    // Both have lost their marks, and each has other keys.
+    regions.cut();
+    for (side, key) in [(BJ, "wrong"), (NJ, "right")] {
+        regions.call(side, &["FLUSHALL"]);
+        regions.call(side, &["SET", key, "1"]);
+    }
+    regions.node.thaw();
+    wait_until("an operator is asked", FAILOVER, || {
+        regions.run(&["status"]).1.contains("--fill")
+    });
+    assert_eq!([regions.get(BJ, "right"), regions.get(NJ, "wrong")], ["", ""]);
+    regions.expect(&["joined", "carts", "--fill", "carts-bj", "--yes"], 0, "");
+    assert_eq!(regions.wait_equal(), 1);
+    assert_eq!(regions.get(BJ, "right"), "1");
+}
+
+#[test]
+fn the_plan_names_what_cannot_be_joined() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start(&lab, Path::new("redis-server"), 1);
+    let joined = regions.file(true);
+    let refuses = |regions: &Regions, text: &str, why: &str| regions.expect(&["plan", &regions.save(text)], 1, why);
+    refuses(
+        &regions,
+        &joined.replacen("\"s1\"", "\"s2\"", 1),
+        "servers of the same names",
+    );
+    refuses(&regions, &joined.replace("\"carts-nj\"]", "\"carts-sh\"]"), "carts-sh");
+    regions.call(BJ, &["SET", "k", "bj"]);
+    regions.call(NJ, &["SET", "k", "nj"]);
+    refuses(&regions, &joined, "both pools have keys");
+
+    let counted = std::thread::scope(|scope| {
+        let check = scope.spawn(|| regions.run(&["joined", "carts-bj", "--check", "--for", "3s"]));
+        while !check.is_finished() {
+            regions.call(BJ, &["RPUSH", "queue", "job"]);
+            regions.call(BJ, &["LPOP", "queue"]);
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        check.join().unwrap()
+    });
+    assert!(counted.0 == 2 && counted.1.contains("LPOP"), "{counted:?}");
+
+    regions.expect(&["apply", &regions.save(&joined), "--fill", "carts-bj", "--yes"], 0, "");
+    regions.wait_equal();
+    assert_eq!(regions.get(BJ, "k"), "nj");
+    regions.expect(&["plan", &regions.save(&joined)], 0, "");
+    regions.expect(&["export", "--format", "toml"], 0, "[joined.carts]");
+    regions.expect(&["history"], 0, "joined pool carts");
+
+    regions.expect(
+        &["apply", &regions.save(&regions.file(false)), "--prune", "--yes"],
+        0,
+        "keep their data",
+    );
+    regions.expect(&["joined"], 0, "No pools are joined");
+    regions.keepers[NJ].kill();
+    wait_until("the keeper is missed", FAILOVER, || {
+        regions
+            .run(&["plan", &regions.save(&joined)])
+            .1
+            .contains("no keeper runs in nj")
+    });
+}

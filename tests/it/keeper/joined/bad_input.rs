@@ -1,0 +1,155 @@
+//! What joined pools do with writes and instances that do not fit.
+
+use std::path::Path;
+
+use super::regions::{BJ, NJ, Regions};
+use crate::world::{FAILOVER, Lab, holds_for, is_long_run, wait_until};
+
+fn joined(lab: &Lab) -> Regions {
+    Regions::joined(lab, Path::new("redis-server"), 1)
+}
+
+#[track_caller]
+fn wait_status(regions: &Regions, part: &str) {
+    let mut text = String::new();
+    let began = crate::world::now();
+    while !text.contains(part) {
+        assert!(crate::world::now() - began < FAILOVER, "no {part:?} in {text}");
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        text = regions.run(&["status"]).1;
+    }
+}
+
+#[test]
+fn writes_wait_while_an_instance_refuses_them() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = joined(&lab);
+    let refusals = [
+        (NJ, "maxmemory", "1", "OOM"),
+        (BJ, "min-replicas-to-write", "5", "NOREPLICAS"),
+    ];
+    for (side, setting, value, error) in refusals {
+        regions.call(1 - side, &["INCR", setting]);
+        regions.wait_equal();
+        regions.call(side, &["CONFIG", "SET", setting, value]);
+        regions.call(1 - side, &["INCR", setting]);
+        wait_status(&regions, error);
+        regions.call(1 - side, &["INCR", setting]);
+        regions.call(side, &["CONFIG", "SET", setting, "0"]);
+        regions.wait_equal();
+        assert_eq!(regions.get(side, setting), "3");
+    }
+
+    regions.call(BJ, &["ACL", "SETUSER", "default", "-evalsha"]);
+    regions.call(NJ, &["INCR", "denied"]);
+    wait_status(&regions, "NOPERM");
+    regions.call(BJ, &["ACL", "SETUSER", "default", "+@all"]);
+    regions.wait_equal();
+    assert_eq!(regions.get(BJ, "denied"), "1");
+}
+
+#[test]
+fn long_commands_big_values_and_long_transactions_cross() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = joined(&lab);
+    let (mib, increments) = if is_long_run() { (20, 100_000) } else { (2, 5_000) };
+    let numbers = Vec::from_iter((0..10_000).map(|number| number.to_string()));
+    let numbers = Vec::from_iter(numbers.iter().map(String::as_str));
+    for (side, name) in [(BJ, "bj"), (NJ, "nj")] {
+        for command in ["SADD", "RPUSH", "HSET", "ZADD", "PFADD"] {
+            regions.call(side, &[&[command, &format!("{command} {name}")][..], &numbers].concat());
+        }
+        regions.call(side, &["SET", name, &"x".repeat(mib << 20)]);
+        let script = "for number = 1, ARGV[1] do redis.call('INCR', 'sum') end";
+        regions.call(side, &["EVAL", script, "0", &increments.to_string()]);
+        regions.call(side, &["XADD", "stream", "*", "from", name]);
+    }
+    assert_eq!(regions.wait_equal(), 14);
+    assert_eq!(regions.get(NJ, "sum"), (2 * increments).to_string());
+}
+
+#[test]
+fn a_big_key_that_differs_is_named_and_copied_on_request() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = joined(&lab);
+    let script = "for number = 1, 20000 do redis.call('RPUSH', 'feed', number) end";
+    regions.call(BJ, &["EVAL", script, "0"]);
+    regions.wait_equal();
+    regions.cut();
+    regions.call(BJ, &["RPUSH", "feed", "bj"]);
+    regions.call(NJ, &["RPUSH", "feed", "nj"]);
+    regions.mend();
+    wait_until("it is named", FAILOVER, || {
+        regions.run(&["joined", "carts"]).1.contains("feed") && regions.row()["held"] == 1
+    });
+    regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
+    regions.wait_equal();
+    assert_eq!(
+        regions.call(NJ, &["LLEN", "feed"]),
+        crate::world::Value::Integer(20_002)
+    );
+}
+
+#[test]
+fn what_is_not_passed_on_is_named_and_stops_nothing() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = joined(&lab);
+    regions.fill(BJ, "old:", 100);
+    regions.wait_equal();
+    let mut client = regions.primary(NJ).client().unwrap();
+    client.call(&["SELECT", "3"]);
+    client.call(&["SET", "elsewhere", "1"]);
+    let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
+    regions.call(BJ, &["FUNCTION", "LOAD", library]);
+    regions.call(BJ, &["SET", "cfgserver:own", "1"]);
+    wait_until("it is a key like others", FAILOVER, || {
+        regions.get(NJ, "cfgserver:own") == "1"
+    });
+    wait_until("both are counted", FAILOVER, || {
+        regions.row()["unfit"].as_object().is_some_and(|kinds| kinds.len() == 2)
+    });
+    wait_status(&regions, "not passed on");
+    assert_eq!(regions.wait_equal(), 100);
+
+    for side in [BJ, NJ] {
+        let marks = regions.call(side, &["KEYS", "cfgserver:from:*"]);
+        regions.call(side, &["DEL", marks.items()[0].text()]);
+        regions.wait_running();
+        assert_eq!(regions.wait_equal(), 100);
+        regions.call(side, &["SWAPDB", "0", "1"]);
+        assert_eq!(regions.wait_equal(), 100);
+    }
+}
+
+#[test]
+fn an_expiry_does_not_pass_for_a_deletion_after_the_events_were_switched_off() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = joined(&lab);
+    regions.call(BJ, &["SET", "session", "open", "PX", "6000"]);
+    regions.wait_equal();
+    regions.cut();
+    regions.call(BJ, &["PERSIST", "session"]);
+    regions.call(NJ, &["CONFIG", "SET", "notify-keyspace-events", ""]);
+    wait_until("it has expired in nj", FAILOVER, || {
+        regions.get(NJ, "session").is_empty()
+    });
+    regions.mend();
+    regions.wait_equal();
+    holds_for("the session lives", std::time::Duration::from_secs(1), || {
+        regions.get(BJ, "session") == "open"
+    });
+}
+
+#[test]
+fn a_key_that_differs_without_a_write_is_copied_and_reported_as_a_defect() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = joined(&lab);
+    regions.fill(BJ, "old:", 100);
+    regions.wait_equal();
+    let script = "redis.set_repl(redis.REPL_NONE) redis.call('SET', 'old:7', 'other') redis.call('SET', 'extra', '1')";
+    regions.call(NJ, &["EVAL", script, "0"]);
+    regions.expect(&["joined", "carts", "--compare"], 2, "2 keys differed");
+    assert_eq!(regions.wait_equal(), 100);
+    assert_eq!(regions.get(NJ, "old:7"), "7");
+    wait_status(&regions, "defect");
+}

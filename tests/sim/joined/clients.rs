@@ -1,0 +1,198 @@
+//! Clients of both regions, and what they expect to find in the end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::server::{Server, words};
+use super::world::World;
+
+/// A replacing write beats no write that is so much younger: half a second in the relay, a second on the link, and the notes' error.
+const YOUNGER_MS: u64 = 1_700;
+const SESSION_MS: u64 = 1_500;
+const FOR_EVER_MS: u64 = 1 << 40;
+
+/// What was acknowledged.
+#[derive(Default)]
+pub(super) struct Ledger {
+    serial: u64,
+    /// The additions to `sum` and `log` that must be there.
+    added: BTreeSet<Bytes>,
+    /// When each value of `cart` and of the fields of `profile` was written.
+    replaced: BTreeMap<&'static str, Vec<(Bytes, u64)>>,
+    /// When each side has extended `session` last, and whether one has done so for ever.
+    extended: [u64; 2],
+    is_for_ever: Option<bool>,
+    /// The words of the writes that a relay has saved.
+    pub(super) saved: BTreeSet<Bytes>,
+    /// Something has happened after which the younger write need not win.
+    pub(super) is_unordered: bool,
+    /// The key that was there from the beginning may be gone.
+    pub(super) may_lose_all: bool,
+}
+
+fn added(server: &Server) -> impl Iterator<Item = &Bytes> {
+    let entries = ["sum", "log"]
+        .into_iter()
+        .filter_map(|key| server.data.get(key.as_bytes()));
+    entries.flat_map(|entry| &entry.items)
+}
+
+impl World {
+    pub(super) fn put_first_keys(&mut self, at: usize) {
+        let session = format!("SET session 0 PXAT {}", self.now + SESSION_MS);
+        for command in ["SET first 0", "HSET a x 0 y 0", "RPUSH b 0", &session] {
+            _ = self.server(at).run(&words(command));
+            self.server(at).commit();
+        }
+    }
+
+    /// A client writes on one side.
+    pub(super) fn write(&mut self, at: usize) {
+        self.ledger.serial += 1;
+        let (id, now) = (self.ledger.serial, self.now);
+        let mut replace = |thing, command: &str| {
+            self.ledger
+                .replaced
+                .entry(thing)
+                .or_default()
+                .push((id.to_string().into(), now));
+            vec![format!("{command} {id}")]
+        };
+        let commands = match *self.chance.pick(&self.setup.mix) {
+            0 => replace("cart", "SET cart"),
+            1 if id % 2 == 0 => replace("x", "HSET profile x"),
+            1 => replace("y", "HSET profile y"),
+            kind @ (2 | 3) => {
+                self.ledger.added.insert(id.to_string().into());
+                vec![format!("{} {id}", if kind == 2 { "INCRBY sum" } else { "RPUSH log" })]
+            }
+            4 => return self.extend_session(at),
+            _ if self.chance.permille(150) => vec![self.any_command(id), self.any_command(id)],
+            _ => vec![self.any_command(id)],
+        };
+        self.tell(at, || format!("client: {commands:?}"));
+        commands
+            .iter()
+            .for_each(|command| _ = self.server(at).run(&words(command)));
+        self.server(at).commit();
+    }
+
+    fn any_command(&mut self, id: u64) -> String {
+        let place = self.chance.index(self.setup.keys);
+        let (key, other) = (["a", "b", "c"][place], ["b", "c", "a"][place]);
+        let (member, at) = (
+            *self.chance.pick(&["x", "y"]),
+            self.now + self.chance.pick(&[5, 40, 300, 2_000, FOR_EVER_MS]),
+        );
+        match self.chance.pick(&self.setup.commands) {
+            0 => format!("SET {key} {id}"),
+            1 => format!("SET {key} {id} PXAT {at}"),
+            2 => format!("SET {key} {id} NX"),
+            3 => format!("SET {key} {id} KEEPTTL"),
+            4 => format!("SET {key} {id} XX"),
+            5 => format!("DEL {key}"),
+            6 => format!("DEL {key} {other}"),
+            7 => format!("MSET {key} {id} {other} {id}"),
+            8 => format!("INCRBY {key} {id}"),
+            9 => format!("HSET {key} {member} {id}"),
+            10 => format!("HSET {key} x {id} y {id}"),
+            11 => format!("HDEL {key} {member}"),
+            12 => format!("SADD {key} {member}"),
+            13 => format!("SREM {key} {member}"),
+            14 => format!("RPUSH {key} {id}"),
+            15 => format!("LPOP {key}"),
+            16 => format!("PEXPIREAT {key} {at}"),
+            17 => format!("PERSIST {key}"),
+            18 => format!("RENAME {key} {other}"),
+            _ => format!("COPY {key} {other} REPLACE"),
+        }
+    }
+
+    fn extend_session(&mut self, at: usize) {
+        if self.ledger.is_for_ever.is_some() {
+            return;
+        }
+        let (now, is_last) = (self.now, self.chance.permille(300));
+        let command = format!(
+            "PEXPIREAT session {}",
+            now + if is_last { FOR_EVER_MS } else { SESSION_MS }
+        );
+        let is_extended = self.server(at).run(&words(&command)) == Ok(true);
+        self.server(at).commit();
+        self.tell(at, || format!("client: {command}: {is_extended}"));
+        if is_extended {
+            self.ledger.extended[at] = now;
+            self.ledger.is_for_ever = is_last.then_some(self.ledger.extended[1 - at] + YOUNGER_MS < now);
+        }
+    }
+
+    /// A side has lost data. What no side has any more was in a process that died. `is_repairable`: the other side can give the rest back.
+    pub(super) fn note_loss(&mut self, is_repairable: bool) {
+        let left: BTreeSet<&Bytes> = self.servers.iter().flat_map(added).collect();
+        self.ledger.added.retain(|id| is_repairable && left.contains(id));
+        self.ledger.is_unordered = true;
+    }
+
+    /// A follower has to decide. A write of its own that met a copy on its way is hidden until the next copy, which never comes.
+    pub(super) fn forget_hidden(&mut self, at: usize) {
+        let server = &self.servers[at];
+        let own = server
+            .stream
+            .iter()
+            .filter(|words| words[0] == "INCRBY" || words[0] == "RPUSH");
+        for id in own
+            .map(|words| &words[2])
+            .filter(|id| !added(server).any(|there| there == *id))
+        {
+            self.coverage
+                .add("write: hidden by a copy", u64::from(self.ledger.added.remove(id)));
+        }
+    }
+
+    /// Rules 2 and 3.
+    pub(super) fn check_nothing_twice(&mut self) {
+        let has_twice = |server| BTreeSet::from_iter(added(server)).len() < added(server).count();
+        if self.servers.iter().any(has_twice) {
+            self.fail("a write was applied twice".to_owned());
+        }
+    }
+
+    /// The other rules, when all is quiet.
+    pub(super) fn check_end(&self) -> Result<(), String> {
+        let [one, other] = [0, 1].map(|at| Vec::from_iter(self.servers[at].keys_of_clients()));
+        if one != other {
+            return Err(format!("the sides differ: {one:?} and {other:?}"));
+        }
+        let (server, ledger) = (&self.servers[0], &self.ledger);
+        let there: BTreeSet<&Bytes> = added(server).collect();
+        if let Some(id) = ledger.added.iter().find(|id| !there.contains(id)) {
+            return Err(format!("the addition {id:?} is missing"));
+        }
+        if !ledger.may_lose_all && !server.data.contains_key(&b"first"[..]) {
+            return Err("a side without data was copied from".to_owned());
+        }
+        if ledger.is_unordered {
+            return Ok(());
+        }
+        if ledger.is_for_ever == Some(true) && !server.data.contains_key(&b"session"[..]) {
+            return Err("an expiry has removed a key that lived on the other side".to_owned());
+        }
+        let values = ["cart", "profile"]
+            .into_iter()
+            .filter_map(|key| server.data.get(key.as_bytes()));
+        let values = Vec::from_iter(
+            values
+                .flat_map(|entry| &entry.items)
+                .filter_map(|item| item.rsplit(|byte| *byte == b'=').next()),
+        );
+        for (thing, writes) in &ledger.replaced {
+            let (last, last_ms) = &writes[writes.len() - 1];
+            let winner = writes.iter().find(|(id, _)| values.contains(&&id[..]));
+            if winner.is_none_or(|(_, at_ms)| at_ms + YOUNGER_MS < *last_ms) && !ledger.saved.contains(last) {
+                return Err(format!("{thing}: {winner:?} has beaten the younger write {last:?}"));
+            }
+        }
+        Ok(())
+    }
+}

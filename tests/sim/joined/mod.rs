@@ -1,0 +1,46 @@
+//! The simulator of joined pools: the real relay, its start and its noters between two models of Redis.
+//!
+//! ```text
+//! world     who takes the next step, and the faults       server    a primary and its stream; scripts has the relay's scripts
+//! process   a relay with its connections                  clients   writes in both regions, and the rules
+//! ```
+//!
+//! The rules:
+//!
+//! 1. When all works again and writes stop, both sides have the same keys, values and times.
+//! 2. Each write is applied at most once on each side. One that is missing was saved, or was in a process that died.
+//! 3. No write returns to the side that it came from, unless that has lost it.
+//! 4. A replacing write never beats one that is much younger.
+//! 5. An expiry on one side never removes a key that lives on the other one.
+//! 6. A side without its mark is never copied from.
+//! 7. A relay that was replaced changes nothing.
+//!
+//! After a loss of data or notes, 4 and 5 are not judged; after a second loss, 2 only for later writes.
+
+mod clients;
+mod process;
+mod scripts;
+mod server;
+mod world;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::record::{Coverage, Story};
+use crate::sweep::{Run, Simulator};
+use world::World;
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "sim::joined",
+    replay: "scripts/sim --joined --seed",
+    kept: &[],
+    seeds: 1_000,
+    run,
+};
+
+fn run(seed: u64, story: Story, coverage: &mut Coverage) -> (Run, Vec<String>) {
+    let mut world = World::new(seed, story);
+    let end = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|_| Err("panicked".to_owned()));
+    coverage.merge(&world.coverage);
+    let last_draw = world.chance.next();
+    (Run { end, last_draw }, world.story.into_lines())
+}

@@ -1,0 +1,274 @@
+//! A relay with its connections: what a keeper does around the real [`Relay`], one step at a time.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use cfgserver::core::joined::{Batch, End, Found, Order, Question, Relay, Side, Stamp, Start, UNSETTLED, Units, Value};
+
+use super::server::{COMMAND_BYTES, Server};
+use super::world::World;
+
+pub(super) enum Request {
+    Apply(Batch, Option<u64>),
+    Ask(Question),
+}
+
+#[derive(Default)]
+struct Reader {
+    next: usize,
+    units: Units,
+}
+
+impl Reader {
+    fn behind(byte: u64) -> Self {
+        let next = (byte / COMMAND_BYTES) as usize;
+        Self {
+            next,
+            ..Self::default()
+        }
+    }
+
+    fn read(&mut self, server: &Server, commands: usize) {
+        for words in server.stream.iter().skip(self.next).take(commands) {
+            self.next += 1;
+            self.units.take(words.clone(), self.next as u64 * COMMAND_BYTES);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Process {
+    pub(super) number: u64,
+    /// What it has sent may still arrive.
+    pub(super) is_dead: bool,
+    found: Vec<Found>,
+    start: Option<Start>,
+    first_marks: usize,
+    names: Vec<Bytes>,
+    pub(super) relay: Option<Box<Relay>>,
+    decider: usize,
+    readers: [Reader; 2],
+    backlog: Option<Reader>,
+    pub(super) requests: [VecDeque<Request>; 2],
+    replies: VecDeque<(u64, Vec<Value>)>,
+    /// How many sides a filling has listed.
+    scans: usize,
+}
+
+impl Process {
+    pub(super) fn new(number: u64) -> Self {
+        Self {
+            number,
+            ..Self::default()
+        }
+    }
+
+    /// Whether it has nothing to do but to wait for time to pass.
+    pub(super) fn is_idle(&self, world: &World) -> bool {
+        let has_read =
+            |at: usize| self.readers[at].next == world.servers[at].stream.len() && !self.readers[at].units.is_waiting();
+        let is_quiet = self.requests.iter().all(VecDeque::is_empty) && self.replies.is_empty();
+        !self.is_dead && self.relay.is_some() && is_quiet && has_read(0) && has_read(1)
+    }
+
+    /// Reads all of the stream that is near. A process does not stall while its noter runs.
+    pub(super) fn read_near(&mut self, world: &mut World) {
+        if self.relay.is_some() {
+            let near = 1 - self.decider;
+            self.receive(world, near, 1_000);
+        }
+    }
+
+    /// One request arrives at a side.
+    pub(super) fn deliver(&mut self, world: &mut World, at: usize) {
+        let (now, room, items_max) = (world.now, 1 + world.chance.index(6), world.setup.items_max);
+        let is_done = match self.requests[at].pop_front() {
+            None => return,
+            Some(Request::Apply(_, Some(deadline))) if now > deadline => false,
+            Some(Request::Apply(batch, _)) => {
+                let is_replaced = world.claimed[at] != self.number;
+                let is_applied = world.server(at).apply(&batch);
+                world.tell(at, || {
+                    format!("applied: {is_applied}: {} {:?}", batch.mark, batch.steps)
+                });
+                if is_applied && is_replaced {
+                    world.fail("a relay that was replaced has changed a side".to_owned());
+                }
+                is_applied
+            }
+            Some(Request::Ask(question)) => {
+                let values = world.server(at).copy(&question, room, items_max);
+                world.tell(at, || format!("asked for {:?}: {values:?}", question.keys));
+                values
+                    .map(|values| self.replies.push_back((question.number, values)))
+                    .is_some()
+            }
+        };
+        if !is_done {
+            self.requests[at].clear();
+            self.is_dead = true;
+        }
+    }
+
+    /// Some commands of a side's stream arrive, and the replies of that side.
+    pub(super) fn receive(&mut self, world: &mut World, at: usize, commands: usize) {
+        if self.is_dead {
+            return;
+        }
+        let Some(relay) = &mut self.relay else {
+            return self.begin(world);
+        };
+        let (reader, is_decider) = (&mut self.readers[at], at == self.decider);
+        if is_decider && (commands > 50 || world.chance.permille(700)) {
+            self.replies
+                .drain(..)
+                .for_each(|(number, values)| relay.take_values(number, values));
+        }
+        if !is_decider || relay.wants_decider() {
+            reader.read(&world.servers[at], commands);
+        }
+        while let Some(unit) = reader.units.next(world.now) {
+            match is_decider {
+                true => relay.take_decider(unit),
+                false => relay.take_follower(unit, world.now),
+            }
+        }
+        self.advance(world, commands);
+    }
+
+    fn advance(&mut self, world: &mut World, commands: usize) {
+        let (decider, follower) = (self.decider, 1 - self.decider);
+        let Some(relay) = &mut self.relay else { return };
+        match relay.backlog_behind() {
+            Some(behind) => {
+                world
+                    .coverage
+                    .add("backlog: read a second time", u64::from(self.backlog.is_none()));
+                let reader = self.backlog.get_or_insert_with(|| Reader::behind(behind));
+                reader.read(&world.servers[follower], commands);
+                while let Some(unit) = relay.wants_backlog().then(|| reader.units.next(world.now)).flatten() {
+                    relay.take_backlog(unit);
+                }
+            }
+            None => self.backlog = None,
+        }
+        if relay.wants_keys() && world.chance.permille(500) {
+            let scanned = [decider, follower][self.scans % 2];
+            relay.take_keys(&Vec::from_iter(world.servers[scanned].data.keys().cloned()));
+            self.scans += 1;
+            if self.scans.is_multiple_of(2) {
+                world.coverage.mark("filling: all keys listed");
+                relay.end_of_keys();
+            }
+        }
+        let big = relay.big_keys().next().filter(|_| world.is_calm);
+        world.coverage.add(
+            "big key: copied",
+            u64::from(big.is_some_and(|big| relay.copy_big(&big.key))),
+        );
+        relay.set_hands_over(world.wish.decider != decider);
+        for order in relay.advance(world.now) {
+            match order {
+                Order::Apply(side, batch) => {
+                    let at = if side == Side::Decider { decider } else { follower };
+                    let deadline = batch.limit_ms().map(|limit_ms| world.now + limit_ms);
+                    self.requests[at].push_back(Request::Apply(batch, deadline));
+                }
+                Order::Ask(question) => self.requests[decider].push_back(Request::Ask(question)),
+                Order::Save(_, words) => {
+                    world.coverage.mark("write: lost against a younger one");
+                    world.tell(follower, || format!("saved {words:?}"));
+                    world.ledger.saved.extend(words);
+                }
+            }
+        }
+        let counts = relay.take_counts();
+        world.coverage.add("key: conflict", counts.conflicts.values().sum());
+        world.coverage.add("key: copied", counts.copied);
+        if let Some(end) = relay.end() {
+            world
+                .coverage
+                .add("decider: handed over", u64::from(end == End::HandedOver));
+            world.tell(follower, || format!("relay {} ends: {end:?}", self.number));
+            self.is_dead = true;
+        }
+    }
+
+    /// The next step of the start.
+    fn begin(&mut self, world: &mut World) {
+        let at = self.found.len();
+        if !world.is_linked {
+            return;
+        }
+        if at < 2 {
+            let (kept_behind, number) = (world.kept_behind[at], self.number);
+            let server = world.server(at);
+            let (mark, is_empty) = (server.claim(number), server.keys_of_clients().next().is_none());
+            let has_names = server.data.contains_key(UNSETTLED.as_bytes());
+            self.found.push(Found {
+                ids: server.ids.clone(),
+                head: server.head(),
+                kept_behind,
+                is_empty,
+                has_names,
+                mark,
+            });
+            world.claimed[at] = if self.found[at].mark.is_some() {
+                number
+            } else {
+                world.claimed[at]
+            };
+            return;
+        }
+        let Some(start) = &self.start else {
+            let (server, claim) = (
+                &world.servers[0],
+                Stamp {
+                    relay: self.number,
+                    batch: 0,
+                },
+            );
+            self.is_dead = server.mark().map(|mark| mark.stamp) != self.found[0].mark.as_ref().map(|_| claim);
+            if self.is_dead {
+                return;
+            }
+            (self.found[0].head, self.found[0].is_empty) = (server.head(), server.keys_of_clients().next().is_none());
+            let found = [self.found[0].clone(), self.found[1].clone()];
+            self.start = Start::plan(&found, world.wish, self.number).ok();
+            world.tell(0, || {
+                format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start)
+            });
+            match &self.start {
+                Some(start) => {
+                    world.note_start(start, &found);
+                    let names = world.servers[1 - start.decider].data.get(UNSETTLED.as_bytes());
+                    self.names = names.map(|names| names.items.clone()).unwrap_or_default();
+                }
+                None => {
+                    world.ask_operator();
+                    self.is_dead = true;
+                }
+            }
+            return;
+        };
+        let at = [start.decider, 1 - start.decider][self.first_marks];
+        self.is_dead = !world
+            .server(at)
+            .write_first_mark(self.found[at].mark.is_some(), &start.marks[at]);
+        if self.is_dead {
+            return;
+        }
+        (world.claimed[at], self.first_marks) = (self.number, self.first_marks + 1);
+        if self.first_marks == 2 {
+            (self.decider, self.readers) = (start.decider, start.behind.map(Reader::behind));
+            let names = std::mem::take(&mut self.names);
+            self.relay = Some(Box::new(Relay::new(
+                start.clone(),
+                names,
+                world.setup.limits,
+                world.now,
+            )));
+            world.wish.fill = None;
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! A primary: strings, hashes, sets and lists with times, and the stream that Redis 7 makes of their writes.
+//!
+//! A string is a sorted list of words, and `INCRBY` adds one: so a sum shows which increments it has, and how often.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cfgserver::core::joined::is_own_key;
+use cfgserver::core::keepers::Ids;
+
+pub(super) type Words = Vec<Bytes>;
+
+/// Each command takes so many bytes of the stream.
+pub(super) const COMMAND_BYTES: u64 = 10;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    /// `s`, `h`, `e` or `l`: string, hash, set, list.
+    pub(super) kind: u8,
+    pub(super) items: Vec<Bytes>,
+    pub(super) expires: Option<u64>,
+}
+
+impl Entry {
+    pub(super) fn text(&self) -> Bytes {
+        self.items.join(&b","[..]).into()
+    }
+
+    pub(super) fn dump(&self) -> Bytes {
+        [&[self.kind][..], &self.text()].concat().into()
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Server {
+    pub(super) data: BTreeMap<Bytes, Entry>,
+    pub(super) stream: Vec<Words>,
+    pub(super) ids: Ids,
+    /// The moment by its own clock; 0 while it replays a stream, as a replica that expires nothing.
+    pub(super) now: u64,
+    /// Keyspace events that the noter has not taken.
+    pub(super) expired: Vec<Bytes>,
+    /// What the running transaction has written.
+    effects: Vec<Words>,
+}
+
+pub(super) fn words(text: &str) -> Words {
+    let text = Bytes::from(text.to_owned());
+    text.split(|byte| *byte == b' ')
+        .map(|word| text.slice_ref(word))
+        .collect()
+}
+
+fn number(word: &[u8]) -> u64 {
+    str::from_utf8(word).unwrap().parse().unwrap()
+}
+
+fn items(text: &Bytes) -> Vec<Bytes> {
+    text.split(|byte| *byte == b',')
+        .map(|item| text.slice_ref(item))
+        .collect()
+}
+
+/// Whether a command has changed anything; an error for a key of another type, or a missing source.
+pub(super) type Outcome = Result<bool, ()>;
+
+impl Server {
+    pub(super) fn with_id(id: &str) -> Self {
+        let ids = Ids::new(id);
+        Self { ids, ..Self::default() }
+    }
+
+    pub(super) fn head(&self) -> u64 {
+        self.stream.len() as u64 * COMMAND_BYTES
+    }
+
+    pub(super) fn keys_of_clients(&self) -> impl Iterator<Item = (&Bytes, &Entry)> {
+        self.data.iter().filter(|(key, _)| !is_own_key(key))
+    }
+
+    /// A key, unless it expires now.
+    pub(super) fn get(&mut self, key: &Bytes) -> Option<&mut Entry> {
+        if self.data.get(key)?.expires.is_some_and(|at| at < self.now) {
+            self.data.remove(key);
+            self.effects.push(vec!["DEL".into(), key.clone()]);
+            self.expired.push(key.clone());
+        }
+        self.data.get_mut(key)
+    }
+
+    pub(super) fn expire_all(&mut self) {
+        let is_due = |entry: &Entry| entry.expires.is_some_and(|at| at < self.now);
+        for key in Vec::from_iter(
+            self.data
+                .iter()
+                .filter(|(_, entry)| is_due(entry))
+                .map(|(key, _)| key.clone()),
+        ) {
+            self.get(&key);
+            self.commit();
+        }
+    }
+
+    /// Ends a transaction. One with a single write arrives without `MULTI`.
+    pub(super) fn commit(&mut self) {
+        let is_wrapped = self.effects.len() > 1;
+        self.stream.extend(is_wrapped.then(|| vec!["MULTI".into()]));
+        self.stream.append(&mut self.effects);
+        self.stream.extend(is_wrapped.then(|| vec!["EXEC".into()]));
+    }
+
+    pub(super) fn run(&mut self, words: &[Bytes]) -> Outcome {
+        let has_changed = self.change(words)?;
+        let is_past = |place: usize| number(&words[place]) <= self.now && words[place] != "0";
+        // A time that has passed deletes the key, without an event.
+        if has_changed && matches!(&words[0][..], b"PEXPIREAT" | b"RESTORE") && is_past(2) {
+            self.data.remove(&words[1]);
+            self.effects.push(vec!["DEL".into(), words[1].clone()]);
+        } else if has_changed {
+            self.effects.push(words.to_vec());
+        }
+        Ok(has_changed)
+    }
+
+    fn put(&mut self, key: &Bytes, kind: u8, items: Vec<Bytes>, expires: Option<u64>) {
+        self.get(key);
+        self.data.insert(key.clone(), Entry { kind, items, expires });
+    }
+
+    /// Changes the items of a key of this kind. It is gone without any.
+    fn edit(&mut self, key: &Bytes, kind: u8, edit: impl FnOnce(&mut Vec<Bytes>) -> bool) -> Outcome {
+        if self.get(key).is_some_and(|entry| entry.kind != kind) {
+            return Err(());
+        }
+        let new = || Entry {
+            kind,
+            items: Vec::new(),
+            expires: None,
+        };
+        let entry = self.data.entry(key.clone()).or_insert_with(new);
+        let has_changed = edit(&mut entry.items);
+        if kind != b'l' {
+            entry.items.sort();
+        }
+        if entry.items.is_empty() {
+            self.data.remove(key);
+        }
+        Ok(has_changed)
+    }
+
+    fn change(&mut self, words: &[Bytes]) -> Outcome {
+        let remove = |items: &mut Vec<Bytes>, names: &[Bytes]| {
+            let before = items.len();
+            items.retain(|item| {
+                !names
+                    .iter()
+                    .any(|name| item.split(|byte| *byte == b'=').next() == Some(name))
+            });
+            items.len() < before
+        };
+        match (&words[0][..], &words[1..]) {
+            (b"PUBLISH" | b"MULTI" | b"EXEC", _) => {}
+            (b"FLUSHALL", _) => self.data.clear(),
+            (b"SET", [key, value, options @ ..]) => {
+                let (old, has) = (self.get(key).map(|entry| entry.expires), |name: &str| {
+                    options.iter().any(|word| word == name)
+                });
+                if has("NX") && old.is_some() || has("XX") && old.is_none() {
+                    return Ok(false);
+                }
+                let expires = if has("PXAT") {
+                    options.last().map(|at| number(at))
+                } else {
+                    old.flatten().filter(|_| has("KEEPTTL"))
+                };
+                self.put(key, b's', items(value), expires);
+            }
+            (b"MSET", pairs) => pairs
+                .chunks(2)
+                .for_each(|pair| self.put(&pair[0], b's', items(&pair[1]), None)),
+            (b"RESTORE", [key, at, dump, ..]) => self.put(
+                key,
+                dump[0],
+                items(&dump.slice(1..)),
+                Some(number(at)).filter(|at| *at > 0),
+            ),
+            (b"DEL", keys) => {
+                return Ok(keys
+                    .iter()
+                    .filter(|key| self.get(key).is_some() && self.data.remove(*key).is_some())
+                    .count()
+                    > 0);
+            }
+            (b"PEXPIREAT", [key, at]) => {
+                return Ok(self.get(key).map(|entry| entry.expires = Some(number(at))).is_some());
+            }
+            (b"PERSIST", [key]) => return Ok(self.get(key).is_some_and(|entry| entry.expires.take().is_some())),
+            (b"RENAME" | b"COPY", [from, to, ..]) => {
+                let is_moved = words[0] == "RENAME";
+                let Some(entry) = self.get(from).cloned() else {
+                    return if is_moved { Err(()) } else { Ok(false) };
+                };
+                self.data.retain(|key, _| !is_moved || key != from);
+                self.put(to, entry.kind, entry.items, entry.expires);
+            }
+            (b"INCRBY" | b"RPUSH", [key, new @ ..]) => {
+                let kind = if words[0] == "RPUSH" { b'l' } else { b's' };
+                return self.edit(key, kind, |items| {
+                    items.extend_from_slice(new);
+                    true
+                });
+            }
+            (b"LPOP", [key]) => return self.edit(key, b'l', |items| items.drain(..items.len().min(1)).count() > 0),
+            (b"HSET", [key, pairs @ ..]) => {
+                return self.edit(key, b'h', |items| {
+                    for pair in pairs.chunks(2) {
+                        remove(items, &pair[..1]);
+                        items.push(pair.join(&b"="[..]).into());
+                    }
+                    true
+                });
+            }
+            (b"SADD", [key, members @ ..]) => {
+                return self.edit(key, b'e', |items| {
+                    let new = Vec::from_iter(members.iter().filter(|member| !items.contains(member)).cloned());
+                    items.extend_from_slice(&new);
+                    !new.is_empty()
+                });
+            }
+            (b"HDEL", [key, names @ ..]) => return self.edit(key, b'h', |items| remove(items, names)),
+            (b"SREM", [key, names @ ..]) => return self.edit(key, b'e', |items| remove(items, names)),
+            _ => panic!("the model does not know {words:?}"),
+        }
+        Ok(true)
+    }
+
+    /// A replica takes over that has at most so many commands of the stream.
+    pub(super) fn fail_over(&mut self, commands: usize, id: String) {
+        let mut stream = std::mem::take(&mut self.stream);
+        stream.truncate(commands);
+        let last = stream
+            .iter()
+            .rposition(|words| words[0] == "MULTI" || words[0] == "EXEC");
+        stream.truncate(last.filter(|last| stream[*last][0] == "MULTI").unwrap_or(commands));
+        let mut replica = Self::default();
+        stream.iter().for_each(|words| _ = replica.change(words));
+        (self.data, self.stream) = (replica.data, stream);
+        let former = Some((std::mem::take(&mut self.ids.id), self.head() + 1));
+        self.ids = Ids { id, former };
+    }
+}

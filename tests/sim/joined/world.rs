@@ -1,0 +1,382 @@
+//! Two primaries, their noters, the link and the relays. The seed decides who takes the next step, and what fails.
+
+use cfgserver::core::joined::{Filling, Found, Limits, Noter, Signal, Start, Wish};
+use cfgserver::core::keepers::Ids;
+
+use super::clients::Ledger;
+use super::process::Process;
+use super::server::{COMMAND_BYTES, Server, words};
+use crate::chance::Chance;
+use crate::record::{Coverage, Story};
+
+const BEGIN_MS: u64 = 100_000;
+/// Rounds in which everything gets its turn, until all must be quiet.
+const CALM_ROUNDS_MAX: u32 = 600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    SecondRelay,
+    Cut,
+    OtherDecider,
+    Failover,
+    Flush,
+    /// The keepers of a side lose its history.
+    NoHistory,
+    /// A side restarts from a file without its replication id.
+    UnknownHistory,
+    NoNoter,
+}
+
+const FAULTS: [Fault; 9] = [
+    Fault::Kill,
+    Fault::SecondRelay,
+    Fault::Cut,
+    Fault::OtherDecider,
+    Fault::Failover,
+    Fault::Flush,
+    Fault::NoHistory,
+    Fault::UnknownHistory,
+    Fault::NoNoter,
+];
+
+/// Each run has only some kinds of commands and faults: so rare meetings are frequent in some.
+pub(super) struct Setup {
+    pub(super) limits: Limits,
+    pub(super) mix: Vec<u8>,
+    pub(super) commands: Vec<u8>,
+    pub(super) keys: usize,
+    pub(super) items_max: usize,
+    faults: Vec<Fault>,
+    skew_ms: [u64; 2],
+}
+
+impl Setup {
+    fn draw(chance: &mut Chance) -> Self {
+        let mut some =
+            |of: u8, most| Vec::from_iter((0..chance.within(1, most)).map(|_| chance.index(of.into()) as u8));
+        let (mix, commands, faults) = (some(9, 5), some(20, 8), some(14, 3));
+        let usual = Limits::default();
+        Self {
+            limits: Limits {
+                batch_bytes: *chance.pick(&[1, 100, usual.batch_bytes]),
+                window_bytes: *chance.pick(&[400, usual.window_bytes]),
+                flight_bytes: *chance.pick(&[3_000, usual.flight_bytes, usual.flight_bytes]),
+                question_keys: *chance.pick(&[2, usual.question_keys]),
+            },
+            mix,
+            commands,
+            keys: 1 + chance.index(3),
+            items_max: *chance.pick(&[3, usize::MAX, usize::MAX]),
+            // The first five are more frequent.
+            faults: faults
+                .into_iter()
+                .map(|fault| FAULTS[usize::from(fault) % FAULTS.len()])
+                .collect(),
+            skew_ms: *chance.pick(&[[0, 0], [0, 0], [30, 0], [0, 30]]),
+        }
+    }
+}
+
+pub(super) struct World {
+    pub(super) chance: Chance,
+    pub(super) setup: Setup,
+    pub(super) now: u64,
+    pub(super) servers: [Server; 2],
+    /// The noter of each side, and the next command for it.
+    noters: [Option<(Noter, usize)>; 2],
+    pub(super) kept_behind: [u64; 2],
+    /// The relay that has claimed each side last.
+    pub(super) claimed: [u64; 2],
+    pub(super) is_linked: bool,
+    pub(super) is_calm: bool,
+    pub(super) wish: Wish,
+    pub(super) ledger: Ledger,
+    processes: Vec<Process>,
+    serial: u64,
+    /// Losses of data or history. The relay repairs one at a time.
+    losses: u32,
+    is_history_unknown: bool,
+    has_saved: bool,
+    failure: Option<String>,
+    pub(super) coverage: Coverage,
+    pub(super) story: Story,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, story: Story) -> Self {
+        let mut chance = Chance::new(seed);
+        Self {
+            setup: Setup::draw(&mut chance),
+            wish: Wish {
+                epoch: 1,
+                decider: chance.index(2),
+                fill: None,
+            },
+            chance,
+            now: BEGIN_MS,
+            servers: ["a", "b"].map(Server::with_id),
+            noters: [None, None],
+            kept_behind: [0; 2],
+            claimed: [0; 2],
+            is_linked: true,
+            is_calm: false,
+            ledger: Ledger::default(),
+            processes: Vec::new(),
+            serial: 0,
+            losses: 0,
+            is_history_unknown: false,
+            has_saved: false,
+            failure: None,
+            coverage: Coverage::default(),
+            story,
+        }
+    }
+
+    /// A side, with its clock set.
+    pub(super) fn server(&mut self, at: usize) -> &mut Server {
+        self.servers[at].now = self.now + self.setup.skew_ms[at];
+        &mut self.servers[at]
+    }
+
+    pub(super) fn tell(&mut self, at: usize, what: impl FnOnce() -> String) {
+        if self.story.is_kept() {
+            let who = format!("{} @{}", ["a", "b"][at], self.servers[at].head());
+            self.story.tell(self.now, &who, what());
+        }
+    }
+
+    pub(super) fn fail(&mut self, why: String) {
+        self.failure.get_or_insert(why);
+    }
+
+    /// No side is known to have all data: an operator gives one up.
+    pub(super) fn ask_operator(&mut self) {
+        if self.losses < 2 && self.wish.fill.is_none() && !self.ledger.may_lose_all {
+            self.fail("an operator is asked after a single loss".to_owned());
+        }
+        self.coverage.mark("operator: asked");
+        self.serial += 1;
+        self.wish.fill = Some((self.chance.index(2), self.serial));
+        self.ledger.may_lose_all = true;
+        self.note_loss(false);
+    }
+
+    pub(super) fn note_start(&mut self, start: &Start, found: &[Found; 2]) {
+        let (decider, filling) = (start.decider, start.marks[1 - start.decider].filling);
+        let has_names = found[decider].has_names;
+        self.has_saved |= has_names && filling == Filling::Saving;
+        if filling == Filling::Saving {
+            if self.losses < 2 && !self.is_history_unknown && !self.has_saved {
+                self.fail("writes are given up after a single loss".to_owned());
+            }
+            self.coverage.mark("filling: values saved");
+            self.note_loss(false);
+        } else if filling == Filling::Yes && found[decider].mark.as_ref().is_some_and(|mark| !mark.decides) {
+            self.forget_hidden(decider);
+        }
+    }
+
+    pub(super) fn run(&mut self) -> Result<(), String> {
+        let full = self.chance.index(2);
+        (0..2).for_each(|at| self.start_noter(at));
+        self.put_first_keys(full);
+        self.calm(|world| world.processes.iter().any(|process| process.relay.is_some()));
+        // Most runs begin behind the first filling.
+        if self.chance.permille(800) {
+            self.calm(Self::is_quiet);
+        } else {
+            (self.losses, self.ledger.is_unordered) = (1, true);
+        }
+        let (write_permille, fault_permille) = (self.chance.within(100, 500), self.chance.within(0, 50));
+        for _ in 0..self.chance.within(20, 160) {
+            let at = self.chance.index(2);
+            if self.chance.permille(fault_permille) {
+                self.strike(at);
+            } else if self.chance.permille(write_permille) {
+                self.write(at);
+            } else {
+                self.step(at);
+            }
+            self.take_notes();
+            let is_slow = !self.is_linked && self.chance.permille(150);
+            if is_slow {
+                let mut processes = std::mem::take(&mut self.processes);
+                processes.iter_mut().for_each(|process| process.read_near(self));
+                self.processes = processes;
+            }
+            self.now += if is_slow {
+                self.chance.within(100, 1_500)
+            } else {
+                *self.chance.pick(&[0, 0, 1, 1, 5, 30])
+            };
+            self.take_notes();
+        }
+        self.check_nothing_twice();
+        self.calm(Self::is_quiet);
+        // Every short time passes.
+        self.now += 2_500;
+        (0..2).for_each(|at| self.server(at).expire_all());
+        self.calm(Self::is_quiet);
+        self.check_nothing_twice();
+        self.failure.take().map_or_else(|| self.check_end(), Err)
+    }
+
+    fn step(&mut self, at: usize) {
+        self.start_relay_if_none();
+        let mut processes = std::mem::take(&mut self.processes);
+        // The relay runs beside the side that is to follow.
+        let is_reached = self.is_linked || at != self.wish.decider;
+        let place = self.chance.index(processes.len());
+        match self.chance.index(7) {
+            0 => self.server(at).expire_all(),
+            _ if !is_reached => self.is_linked = self.chance.permille(80),
+            1..=3 => (0..=self.chance.index(3)).for_each(|_| processes[place].deliver(self, at)),
+            _ => {
+                let commands = *self.chance.pick(&[1, 3, 10, 100]);
+                processes[place].receive(self, at, commands);
+            }
+        }
+        self.processes = processes;
+    }
+
+    fn start_relay_if_none(&mut self) {
+        let has_requests = |process: &Process| process.requests.iter().any(|requests| !requests.is_empty());
+        self.processes
+            .retain(|process| !process.is_dead || has_requests(process));
+        if self.processes.iter().all(|process| process.is_dead) {
+            self.start_relay();
+        }
+    }
+
+    fn start_relay(&mut self) {
+        self.serial += 1;
+        self.processes.push(Process::new(self.serial));
+    }
+
+    fn start_noter(&mut self, at: usize) {
+        let server = &mut self.servers[at];
+        server.expired.clear();
+        self.noters[at] = Some((Noter::new(server.head()), server.stream.len()));
+    }
+
+    fn take_notes(&mut self) {
+        for (at, (server, noter)) in self.servers.iter_mut().zip(&mut self.noters).enumerate() {
+            let Some((noter, next)) = noter else { continue };
+            let now = self.now + self.setup.skew_ms[at];
+            for words in &server.stream[*next..] {
+                *next += 1;
+                noter.take(words, *next as u64 * COMMAND_BYTES, now);
+            }
+            server.expired.drain(..).for_each(|key| _ = noter.take_expired(&key));
+            if noter.due_in_ms(now) == Some(0) {
+                server.stream.push(Signal::Note(noter.note()).command());
+            }
+        }
+    }
+
+    fn strike(&mut self, at: usize) {
+        let fault = *self.chance.pick(&self.setup.faults);
+        self.tell(at, || format!("FAULT {fault:?}"));
+        match fault {
+            Fault::Kill => self.kill_relays(),
+            Fault::SecondRelay => self.start_relay(),
+            Fault::Cut => self.is_linked = false,
+            Fault::OtherDecider => self.wish.decider = at,
+            Fault::NoNoter if self.noters[at].is_none() => self.start_noter(at),
+            Fault::NoNoter => (self.noters[at], self.ledger.is_unordered) = (None, true),
+            Fault::Failover | Fault::Flush | Fault::NoHistory | Fault::UnknownHistory => self.lose(fault, at),
+        }
+    }
+
+    fn lose(&mut self, fault: Fault, at: usize) {
+        self.serial += 1;
+        let (id, length) = (format!("id{}", self.serial), self.servers[at].stream.len());
+        let is_filled = self.servers[1 - at]
+            .mark()
+            .is_none_or(|mark| mark.filling != Filling::No);
+        if fault == Fault::Flush {
+            _ = self.server(at).run(&words("FLUSHALL"));
+            self.server(at).commit();
+        } else {
+            self.kill_relays();
+            self.processes
+                .iter_mut()
+                .for_each(|process| process.requests[at].clear());
+        }
+        match fault {
+            Fault::NoHistory => self.kept_behind[at] = self.servers[at].head(),
+            Fault::Flush => {}
+            _ => {
+                let lost = self.chance.index(length.min(25) + 1);
+                self.servers[at].fail_over(length - lost, id.clone());
+                self.kept_behind[at] = self.kept_behind[at].min(self.servers[at].head());
+                self.start_noter(at);
+            }
+        }
+        if fault == Fault::UnknownHistory {
+            (self.servers[at].ids, self.is_history_unknown) = (Ids::new(&id), true);
+        }
+        self.losses += 1;
+        self.coverage.mark(if self.losses == 1 {
+            "loss: first"
+        } else {
+            "loss: further"
+        });
+        let is_early = !self.servers[at].data.contains_key(&b"first"[..]) || self.servers[at].mark().is_none();
+        self.ledger.may_lose_all |=
+            (self.losses > 1 || is_filled) && is_early || self.losses > 1 && fault == Fault::UnknownHistory;
+        self.note_loss(self.losses == 1 && fault != Fault::UnknownHistory);
+    }
+
+    fn kill_relays(&mut self) {
+        for process in &mut self.processes {
+            process.is_dead = true;
+            for requests in &mut process.requests {
+                requests.truncate(self.chance.index(requests.len() + 1));
+            }
+        }
+    }
+
+    fn is_quiet(&self) -> bool {
+        let [process] = self.processes.as_slice() else {
+            return false;
+        };
+        let Some(relay) = process.relay.as_ref().filter(|_| process.is_idle(self)) else {
+            return false;
+        };
+        let decides = self.servers[self.wish.decider].mark().is_some_and(|mark| mark.decides);
+        let is_settled = relay.unsettled_keys() == 0 && relay.filling() == Filling::No;
+        decides && is_settled && relay.is_caught_up() && relay.behind_bytes() == 0
+    }
+
+    /// Everything works, and no client writes, until a condition holds.
+    fn calm(&mut self, is_done: fn(&Self) -> bool) {
+        (self.is_linked, self.is_calm) = (true, true);
+        let newest = self.processes.iter().rposition(|process| !process.is_dead);
+        self.processes
+            .iter_mut()
+            .enumerate()
+            .for_each(|(place, process)| process.is_dead |= Some(place) != newest);
+        for round in 0.. {
+            if is_done(self) || self.failure.is_some() {
+                break;
+            }
+            if round == CALM_ROUNDS_MAX {
+                self.fail("it does not come to rest".to_owned());
+            }
+            self.start_relay_if_none();
+            let mut processes = std::mem::take(&mut self.processes);
+            for (process, at) in (0..processes.len()).flat_map(|process| [(process, 0), (process, 1)]) {
+                while !processes[process].requests[at].is_empty() {
+                    processes[process].deliver(self, at);
+                }
+                self.take_notes();
+                processes[process].receive(self, at, 1_000);
+            }
+            self.processes = processes;
+            self.now += if round < 20 { 6 } else { 60 };
+        }
+        self.is_calm = false;
+    }
+}
