@@ -15,6 +15,8 @@ mod chance;
 #[path = "../it/world/client.rs"]
 #[allow(dead_code, reason = "shared with the integration tests")]
 mod client;
+#[path = "../it/world/contents.rs"]
+mod contents;
 mod crew;
 mod disk;
 mod enclosure;

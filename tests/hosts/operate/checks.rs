@@ -7,6 +7,7 @@ use super::clients::Clients;
 use super::complaints::complaint_of;
 use super::design::SPLIT_POOL;
 use super::fleet::{Fleet, Group};
+use super::joined;
 use super::losses::Losses;
 use super::run::{Excuses, REPLICATED_MS, Run};
 use super::shards::Shards;
@@ -18,6 +19,7 @@ use crate::writes::{Outcome, Write};
 
 /// Long after everything should be well again, also on a machine that does other things.
 const WELL: Duration = Duration::from_secs(120);
+const EQUAL: Duration = Duration::from_secs(40);
 /// A node looks at an instance that seems well every ten seconds: so long the status may not know of a refusal.
 const KNOWN_MS: u64 = 15_000;
 /// How far back writes are looked at again that were there before.
@@ -46,6 +48,8 @@ pub(crate) struct Judge {
     /// Keys of the other half that are back since a power cut: no proxy asks for them there.
     undeleted: BTreeSet<String>,
     losses: Losses,
+    /// The sum of the counters in joined pools, and the increments that may still arrive.
+    sum: (u64, u64),
     /// Status pictures that are too new to be judged.
     glances: Vec<Glance>,
 }
@@ -65,7 +69,52 @@ impl Judge {
         let excuses = std::mem::take(&mut run.books);
         let mut lost = self.lost(&run.fleet, &run.clients, kind, &excuses);
         lost.extend(self.on_two_servers(&run.fleet, &excuses));
+        lost.extend(self.in_joined_pools(run, kind));
         lost
+    }
+
+    /// Both regions become equal while clients wait. No increment counts twice, and planned work loses none.
+    fn in_joined_pools(&mut self, run: &Run, kind: Kind) -> Option<String> {
+        let ledgers = run.clients.ledgers.iter();
+        let mut ledgers = Vec::from_iter(ledgers.map(|ledger| ledger.lock().unwrap()));
+        let (mut acknowledged, mut unknown) = (0, 0);
+        for ledger in &mut ledgers {
+            let done = std::mem::take(&mut **ledger);
+            (acknowledged, unknown) = (acknowledged + done.acknowledged, unknown + done.unknown);
+        }
+        let mut found = Err(String::new());
+        let least = self.sum.0 + if kind == Kind::Planned { acknowledged } else { 0 };
+        ledgers.first()?;
+        within(EQUAL, || {
+            found = joined::equal_sum(&run.fleet);
+            found.as_ref().ok().filter(|sum| **sum >= least).map(drop)
+        });
+        let sum = match found {
+            Ok(sum) => sum,
+            Err(why) => {
+                return Some(format!(
+                    "{}: {why}; {}",
+                    joined::NAME,
+                    run.fleet.command(&["joined", joined::NAME]).said()
+                ));
+            }
+        };
+        let (before, most) = (self.sum.0, self.sum.0 + self.sum.1 + acknowledged + unknown);
+        self.sum = (sum, most.saturating_sub(sum).min(unknown));
+        if sum < before + acknowledged {
+            println!(
+                "    {}: {} of {acknowledged} increments are lost",
+                joined::NAME,
+                before + acknowledged - sum
+            );
+        }
+        let is_wrong = if sum < least { MISSING } else { "doubled" };
+        (!(least..=most).contains(&sum)).then(|| {
+            format!(
+                "{}: increments are {is_wrong}: the sum is {sum}, not {least} to {most}",
+                joined::NAME
+            )
+        })
     }
 
     /// The status must not say OK while clients fail, and must name the groups whose clients do.
@@ -292,6 +341,10 @@ pub(crate) fn look_after(fleet: &mut Fleet, complaint: &str) {
     if complaint.contains("cfgserver balance") {
         fleet.command(&["balance", "--yes"]);
     }
+    if complaint.contains("--fill") {
+        fleet.command(&["joined", joined::NAME, "--fill", joined::POOLS[1], "--yes"]);
+    }
+    fleet.launch_joined();
     for name in fleet
         .shards
         .iter()

@@ -8,6 +8,7 @@ use serde_json::Value as Json;
 
 use super::design::has_writer;
 use super::fleet::{Fleet, Group};
+use super::joined::{self, Ledger};
 use super::proxies::Door;
 use super::shards::ShardClient;
 use super::writer::{Book, Writer};
@@ -89,6 +90,8 @@ pub(crate) struct Clients {
     pub(crate) doors: Vec<(Door, Book)>,
     /// The writer of each Redis Cluster.
     pub(crate) shards: Vec<Book>,
+    /// Of the client of joined pools behind each proxy.
+    pub(crate) ledgers: Vec<Ledger>,
     glances: Arc<Mutex<Vec<Glance>>>,
     pub(crate) pulse: Pulse,
 }
@@ -101,6 +104,7 @@ impl Clients {
             books: Vec::new(),
             doors: Vec::new(),
             shards: Vec::new(),
+            ledgers: Vec::new(),
             glances: Arc::default(),
             pulse: Pulse::default(),
         };
@@ -117,6 +121,11 @@ impl Clients {
             let client = ShardClient::new(shards.addresses());
             clients.shards.push(book.clone());
             clients.crew.join(move || client.write(&book, &stop));
+        }
+        for proxy in fleet.proxies.iter().filter(|_| fleet.joined.exists()) {
+            let (ip, ledger, stop) = (proxy.host.ip, Ledger::default(), clients.crew.stop.clone());
+            clients.ledgers.push(ledger.clone());
+            clients.crew.join(move || joined::write(ip, &ledger, &stop));
         }
         let (nodes, glances, stop) = (
             clients.nodes.clone(),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::design::{self, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES};
 use super::fleet_file::{FleetFile, PoolSection, quoted};
+use super::joined::Joined;
 use super::operator::{self, Done, PASSWORD, USER};
 use super::proxies::Proxy;
 use super::releases::Programs;
@@ -59,6 +60,7 @@ pub(crate) struct Fleet {
     pub(crate) hosts: Vec<Host>,
     pub(crate) groups: Vec<Group>,
     pub(crate) shards: Vec<Shards>,
+    pub(crate) joined: Joined,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) programs: Programs,
     pub(crate) file: FleetFile,
@@ -70,7 +72,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     /// Starts everything, and has the operator apply the first fleet file.
-    pub(crate) fn open() -> Self {
+    pub(crate) fn open(has_joined: bool) -> Self {
         network::open();
         fs::create_dir_all(operator::folder()).unwrap();
         operator::write_secret("password", PASSWORD);
@@ -81,6 +83,7 @@ impl Fleet {
             hosts: hosts(),
             groups: Vec::new(),
             shards: Vec::new(),
+            joined: Joined::default(),
             proxies: Vec::new(),
             programs: Programs::given(),
             file: FleetFile::default(),
@@ -90,6 +93,9 @@ impl Fleet {
         fleet.nodes.iter_mut().for_each(Node::start);
         fleet.start_groups();
         fleet.shards = Shards::start_all(&fleet.hosts, &fleet.programs);
+        if has_joined {
+            fleet.joined = Joined::start(&fleet.hosts, &fleet.programs);
+        }
         fleet.nodes.iter_mut().for_each(Node::wait_ready);
         let password = format!(">{PASSWORD}");
         let words = [
@@ -216,21 +222,36 @@ impl Fleet {
             self.file.add(group);
         }
         self.write_shards();
+        self.file.joined = self.joined.sections();
     }
 
     pub(crate) fn write_shards(&mut self) {
         self.file.redis_clusters = self.shards.iter().map(Shards::section).collect();
     }
 
-    /// The servers of all Redis Clusters on a host.
-    pub(crate) fn shards_on(&mut self, host: Ipv4Addr) -> impl Iterator<Item = &mut Server> {
-        self.shards.iter_mut().flat_map(move |shards| shards.on_host(host))
+    /// The servers of Redis Clusters and joined pools on a host.
+    pub(crate) fn others_on(&mut self, host: Ipv4Addr) -> impl Iterator<Item = &mut Server> {
+        let shards = self.shards.iter_mut().flat_map(move |shards| shards.on_host(host));
+        shards.chain(self.joined.on_host(host))
     }
 
-    pub(crate) fn launch_shards(&mut self, host: Ipv4Addr) {
+    pub(crate) fn launch_others(&mut self, host: Ipv4Addr) {
         self.shards
             .iter_mut()
             .for_each(|shards| shards.launch(host, &self.programs));
+        for server in self.joined.on_host(host) {
+            if !server.process.is_running() {
+                server.launch(&self.programs);
+            }
+        }
+    }
+
+    pub(crate) fn launch_joined(&mut self) {
+        for server in &mut self.joined.servers {
+            if !server.process.is_running() {
+                server.launch(&self.programs);
+            }
+        }
     }
 
     // ---- the operator

@@ -42,6 +42,8 @@ pub(crate) struct FleetFile {
     pub(crate) groups: BTreeMap<String, GroupSection>,
     /// Its section, which never changes.
     pub(crate) redis_clusters: String,
+    /// The sections of joined pools.
+    pub(crate) joined: String,
 }
 
 impl FleetFile {
@@ -98,7 +100,7 @@ impl FleetFile {
             let first = format!("instances = [{}]\n", instances.join(", "));
             put_section(&mut text, &format!("groups.{name}"), &first, &group.section);
         }
-        text + "\n" + &self.redis_clusters
+        text + "\n" + &self.redis_clusters + &self.joined
     }
 }
 

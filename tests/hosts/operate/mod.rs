@@ -11,6 +11,7 @@ mod deck;
 mod design;
 mod fleet;
 mod fleet_file;
+mod joined;
 mod losses;
 mod operator;
 mod options;
@@ -58,7 +59,7 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if options.list {
-        steps::ALL.iter().for_each(|step| println!("{}", step.name));
+        steps::all().for_each(|step| println!("{}", step.name));
         return ExitCode::SUCCESS;
     }
     if enclosure::is_inside() {
@@ -77,7 +78,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     enclosure::furnish();
     let logs = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("operate/seed-{}", options.seed));
     crate::run::keep_logs_on_panic(logs.clone());
-    let fleet = Fleet::open();
+    let fleet = Fleet::open(options.has_joined);
     let clients = Clients::start(&fleet);
     let mut run = Run::new(fleet, clients);
     let mut judge = Judge::default();
@@ -126,7 +127,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
             lost.push(format!("{name}: {} restarts with the same ring", restarts.needless));
         }
     }
-    let kinds: Vec<&str> = steps::ALL.iter().map(|step| step.name).collect();
+    let kinds: Vec<&str> = steps::all().map(|step| step.name).collect();
     tally.end(options.seed, ms() / 1_000, lost.len());
     println!("{}", tally.summary());
     tally.report(&options.report, &kinds);

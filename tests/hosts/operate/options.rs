@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::steps::{self, Step};
 
 pub(crate) const USAGE: &str = "\
-usage: scripts/operate [--minutes N] [--seed S] [--steps NUMBERS | --step NAMES] [--report FILE]
+usage: scripts/operate [--minutes N] [--seed S] [--joined] [--steps NUMBERS | --step NAMES] [--report FILE]
        scripts/operate --list
 
 Three nodes, two regions with keepers, and a dozen groups with clients, on which operators work and misfortune strikes. A round is one
@@ -13,6 +13,7 @@ step, or some that overlap. After each round, all that clients wrote is compared
 namespaces.
   --minutes N        begin no further round after this time [default: 1]
   --seed S           decides the steps [default: 1]
+  --joined           the fleet also has joined pools, with steps of their own
   --steps NUMBERS    only these rounds of that seed, such as 3,7
   --step NAMES       only steps of this kind; of several, such as split,cut-link, each begins in the middle of the one before
   --without NAMES    no steps of these kinds, such as restore,move
@@ -23,6 +24,7 @@ CFGSERVER_BIN names another program to test than the one of this folder.";
 pub(crate) struct Options {
     pub(crate) minutes: u64,
     pub(crate) seed: u64,
+    pub(crate) has_joined: bool,
     pub(crate) steps: Vec<u64>,
     kinds: Vec<String>,
     without: Vec<String>,
@@ -34,23 +36,28 @@ pub(crate) struct Options {
 impl Options {
     /// The kinds that the seed may choose.
     pub(crate) fn kinds(&self) -> Vec<&'static Step> {
-        let steps = steps::ALL.iter();
-        steps
+        steps::all()
+            .filter(|step| self.has_joined || !is_of_joined(step.name))
             .filter(|step| self.without.iter().all(|name| name != step.name))
             .collect()
     }
 
     /// The steps that every round has, if they were named.
     pub(crate) fn named(&self) -> Option<Vec<&'static Step>> {
-        let find = |name: &String| steps::ALL.iter().find(|step| step.name == *name);
+        let find = |name: &String| steps::all().find(|step| step.name == *name);
         (!self.kinds.is_empty()).then(|| self.kinds.iter().filter_map(find).collect())
     }
+}
+
+fn is_of_joined(name: &str) -> bool {
+    steps::OF_JOINED_POOLS.iter().any(|step| step.name == name)
 }
 
 pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
     let mut options = Options {
         minutes: 1,
         seed: 1,
+        has_joined: false,
         steps: Vec::new(),
         kinds: Vec::new(),
         without: Vec::new(),
@@ -69,12 +76,14 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
             "--step" => options.kinds = value()?.split(',').map(str::to_owned).collect(),
             "--without" => options.without = value()?.split(',').map(str::to_owned).collect(),
             "--report" => options.report = std::path::absolute(value()?).map_err(|error| error.to_string())?,
+            "--joined" => options.has_joined = true,
             "--list" => options.list = true,
             "--help" => options.help = true,
             _ => return Err(format!("unknown: {word}")),
         }
     }
-    let is_unknown = |name: &&String| steps::ALL.iter().all(|step| step.name != **name);
+    options.has_joined |= options.kinds.iter().any(|name| is_of_joined(name));
+    let is_unknown = |name: &&String| steps::all().all(|step| step.name != **name);
     match options.kinds.iter().chain(&options.without).find(is_unknown) {
         Some(name) => Err(format!("there is no step {name}: see --list")),
         None => Ok(options),

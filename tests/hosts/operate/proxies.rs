@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::fleet::Fleet;
+use super::joined;
 use super::proxy_starts::{self, Restarts};
 use super::writer::Book;
 use crate::client::{Client, Value};
@@ -100,6 +101,15 @@ impl Proxy {
                 let address = fleet.published(group).unwrap();
                 _ = writeln!(text, "    - {address}:1 {server}");
             }
+        }
+        if fleet.joined.exists() {
+            _ = write!(
+                text,
+                "{}:\n  listen: {}:{}\n  redis: true\n  timeout: 1000\n  auto_eject_hosts: false\n",
+                joined::NAME,
+                self.host.ip,
+                joined::PROXY_PORT
+            );
         }
         _ = write!(
             text,

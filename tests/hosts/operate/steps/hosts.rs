@@ -56,9 +56,9 @@ fn reboot(run: &mut Run, upgrades: bool) {
                 server.stop();
             }
         }
-        run.fleet.shards_on(host.ip).for_each(Server::stop);
+        run.fleet.others_on(host.ip).for_each(Server::stop);
         run.meanwhile();
-        run.fleet.launch_shards(host.ip);
+        run.fleet.launch_others(host.ip);
         for address in &addresses {
             let has_tls = run
                 .fleet

@@ -82,9 +82,9 @@ fn kill_all(run: &mut Run, places: &[(usize, usize)], lasts_ms: u64) {
 fn kill_host(run: &mut Run, lasts_ms: u64) {
     let host = any_host(run);
     let places = run.fleet.on_host(host.ip);
-    run.fleet.shards_on(host.ip).for_each(|server| server.process.kill());
+    run.fleet.others_on(host.ip).for_each(|server| server.process.kill());
     kill_all(run, &places, lasts_ms);
-    run.fleet.launch_shards(host.ip);
+    run.fleet.launch_others(host.ip);
 }
 
 fn cut_host(run: &mut Run, lasts_ms: u64) {

@@ -5,6 +5,7 @@ mod clocks;
 mod copies;
 mod failovers;
 mod hosts;
+mod joined;
 mod keepers;
 mod mishaps;
 mod nodes;
@@ -47,7 +48,18 @@ const fn accident(name: &'static str, moments: u64, run: fn(&mut Run)) -> Step {
     }
 }
 
-pub(crate) const ALL: &[Step] = &[
+pub(crate) fn all() -> impl Iterator<Item = &'static Step> {
+    OF_EVERY_FLEET.iter().chain(OF_JOINED_POOLS)
+}
+
+pub(crate) const OF_JOINED_POOLS: &[Step] = &[
+    planned("joined-decider", 1, joined::change_decider),
+    planned("joined-compare", 1, joined::compare),
+    accident("joined-kill", 1, joined::kill_primary),
+    accident("joined-flush", 1, joined::flush),
+];
+
+const OF_EVERY_FLEET: &[Step] = &[
     planned("settings", 1, applies::settings),
     planned("move", 1, applies::move_group),
     planned("new-group", 1, applies::new_group),

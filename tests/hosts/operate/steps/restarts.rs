@@ -209,12 +209,16 @@ pub(super) fn power_cut(run: &mut Run) {
             one.members[member].call(&["SAVE"]);
         }
     }
+    for server in &run.fleet.joined.servers {
+        server.call(&["SAVE"]);
+    }
     last(WRITES_MS);
     run.say("everything loses power".to_owned());
     run.fleet.nodes.iter_mut().for_each(|node| node.process.kill());
     let members = run.fleet.groups.iter_mut().flat_map(|group| &mut group.members);
     members
         .chain(run.fleet.shards.iter_mut().flat_map(|shards| &mut shards.servers))
+        .chain(&mut run.fleet.joined.servers)
         .for_each(|member| member.process.kill());
     run.fleet.nodes.iter_mut().for_each(Node::start);
     run.fleet.nodes.iter_mut().for_each(Node::wait_ready);
@@ -229,6 +233,6 @@ pub(super) fn power_cut(run: &mut Run) {
         let servers = run.fleet.on_host(host.ip).into_iter();
         let addresses: Vec<SocketAddr> = servers.map(|(group, member)| run.take_away(group, member)).collect();
         run.fleet.launch(&addresses);
-        run.fleet.launch_shards(host.ip);
+        run.fleet.launch_others(host.ip);
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn replace(run: &mut Run) {
         let status = run.fleet.command(&["status", cluster]).said();
         run.violate(format!("{name} is not replaced: {status}"));
     }
-    run.fleet.launch_shards(host);
+    run.fleet.launch_others(host);
 }
 
 /// Two of three or four primaries die, and come back when the operator has given them up.
@@ -90,7 +90,7 @@ pub(super) fn lose_majority(run: &mut Run) {
     }
     run.meanwhile();
     for host in hosts {
-        run.fleet.launch_shards(host);
+        run.fleet.launch_others(host);
     }
 }
 
