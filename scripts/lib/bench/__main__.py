@@ -13,6 +13,7 @@ sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import at_rest
 import fanout
 import fleet_file
+import joined
 import keeper
 import limits
 import lookups
@@ -29,7 +30,7 @@ from scene import Cfgserver, Sentinel, say
 SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout.measure, "limits": limits.measure,
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,
             "rest": at_rest.measure, "storm": storm.measure, "writes": raft.writes, "leader-loss": raft.leader_loss,
-            "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure}
+            "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure, "joined": joined.measure}
 # Factors for counts and durations with --quick and --smoke.
 QUICK, SMOKE = 0.2, 0.005
 

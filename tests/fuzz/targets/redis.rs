@@ -2,9 +2,8 @@
 
 use bytes::BytesMut;
 use cfgserver::core::model::{MyId, OwnCluster};
-use cfgserver::redis::{
-    Answer, CommandReader, Effect, LeaderName, StreamCommand, StreamError, stale_leader_connections,
-};
+use cfgserver::core::writes::Effect;
+use cfgserver::redis::{Answer, CommandReader, LeaderName, StreamCommand, StreamError, stale_leader_connections};
 
 /// What the link has that asks, but for its term.
 const OWN: &str = "bbbbbbbb/10.0.0.1:6379";
