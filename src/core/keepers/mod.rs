@@ -118,6 +118,10 @@ impl KeptGroups {
                 .replicas()
                 .filter(|(address, member)| is_at_home(address) && member.has_copy() && member.quarantine.is_none());
             let mut sources: Vec<Address> = good.map(|(address, _)| *address).collect();
+            // The other region would wait for a replica that hangs.
+            if is_joined(group) && !sources.is_empty() {
+                sources.insert(0, group.primary);
+            }
             // The primary would count a keeper as a replica.
             sources.push(group.primary);
             let kept = KeptGroup {

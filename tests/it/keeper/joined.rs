@@ -135,6 +135,23 @@ fn sums_survive_the_death_of_each_primary_with_a_replica_that_was_behind() {
 }
 
 #[test]
+fn writes_that_a_stream_has_not_shown_yet_are_no_defect() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = Regions::start(&lab, Path::new("redis-server"), 2);
+    // So the keeper follows the replica.
+    regions.call(NJ, &["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    regions.join();
+    regions.wait_running();
+    regions.instances[NJ][1].freeze();
+    regions.call(NJ, &["SET", "late", "1"]);
+    let (_, text) = regions.run(&["joined", "carts", "--compare"]);
+    regions.instances[NJ][1].thaw();
+    assert!(!text.contains("differed"), "{text}");
+    regions.wait_equal();
+    assert_eq!(regions.get(BJ, "late"), "1");
+}
+
+#[test]
 fn a_region_that_is_empty_again_is_filled_and_never_copied_from() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = Regions::joined(&lab, Path::new("redis-server"), 1);
@@ -199,7 +216,14 @@ fn the_plan_names_what_cannot_be_joined() {
     regions.expect(&["history"], 0, "joined pool carts");
 
     regions.expect(
-        &["apply", &regions.save(&regions.file(false)), "--prune", "--yes"],
+        &[
+            "apply",
+            &regions.save(&regions.file(false)),
+            "--prune",
+            "1",
+            "--allow-revert",
+            "--yes",
+        ],
         0,
         "keep their data",
     );
@@ -207,7 +231,7 @@ fn the_plan_names_what_cannot_be_joined() {
     regions.keepers[NJ].kill();
     wait_until("the keeper is missed", FAILOVER, || {
         regions
-            .run(&["plan", &regions.save(&joined)])
+            .run(&["apply", &regions.save(&joined), "--allow-revert", "--yes"])
             .1
             .contains("no keeper runs in nj")
     });

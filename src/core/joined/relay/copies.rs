@@ -222,6 +222,11 @@ impl Relay {
         self.watched = keys.into_iter().filter(is_settled).collect();
     }
 
+    /// Sends the follower a batch. Until its stream shows that, it may have writes that are not known, and the relay is behind.
+    pub fn test_stream(&mut self) {
+        self.stale_since_ms = Some(0);
+    }
+
     pub(super) fn unwatch(&mut self, key: &[u8]) {
         self.watched.remove(key);
     }

@@ -296,7 +296,9 @@ impl Relay {
             .follower_times
             .latest_ms(self.echoed + 1)
             .filter(|_| self.flights.has_any(self.echoed));
-        let waits = oldest.into_iter().chain(self.to_decider.oldest_ms()).min();
+        // A stream that stands still shows no writes, and none of the relay's batches.
+        let batches = [&self.to_decider, &self.to_follower].map(Outbox::oldest_ms);
+        let waits = batches.into_iter().chain([oldest]).flatten().min();
         waits
             .map_or(0, |since_ms| self.now_ms.saturating_sub(since_ms))
             .max(self.round_trip_ms / 2)

@@ -183,6 +183,8 @@ impl Keys<'_> {
         self.shared.has_news.notify_one();
         tokio::time::sleep(SETTLE).await;
         let still = differing(both, &suspects, |_| true).await?;
+        lock(&self.shared.relay).test_stream();
+        self.shared.has_news.notify_one();
         tokio::time::sleep(SETTLE).await;
         let defects = lock(&self.shared.relay).repair(still);
         self.shared.has_news.notify_one();
