@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cfgserver::core::api::{NodeStatus, Write};
 use cfgserver::core::commands::{Changes, Effect, Local, Session, dispatch};
+use cfgserver::core::joined::JoinedAction;
 use cfgserver::core::model::{Address, GroupId, Instant, Sighting, Sightings, Times, Timestamp};
 use cfgserver::core::planned_work::PlannedRequest;
 use cfgserver::core::proxies::ProxyRequest;
@@ -113,7 +114,10 @@ fn changes(effect: &Effect) -> bool {
             Write::Fleet(request) => request.apply,
             Write::Proxies(request) => !matches!(**request, ProxyRequest::List { .. }),
             Write::Keeper(_) => false,
-            Write::Planned(request) => **request != PlannedRequest::Status,
+            Write::Planned(request) => match &**request {
+                PlannedRequest::Joined(request) => request.action != JoinedAction::Show,
+                request => *request != PlannedRequest::Status,
+            },
             _ => true,
         },
         Effect::Local { act, then } => !matches!(act, Local::Denied(_)) || changes(then),

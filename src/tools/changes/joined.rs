@@ -104,7 +104,7 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
                     } else {
                         least
                     };
-                    row.report.held == 0 && row.report.unsettled == 0 || clock.now().since(least.1) > STOPPED_MS
+                    row.is_level() || clock.now().since(least.1) > STOPPED_MS
                 };
                 status = wait(nodes, name, is_over).await?;
             } else if let Some(pool) = &options.fill {

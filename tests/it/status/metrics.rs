@@ -5,7 +5,8 @@ use std::fs;
 use std::path::Path;
 
 use cfgserver::core::model::{RedisClusterConfig, RedisClusterName};
-use cfgserver::core::state::{AppliedRedisCluster, Command, FleetChange};
+use cfgserver::core::pools::PoolName;
+use cfgserver::core::state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange};
 use cfgserver::core::view::SwitchCounts;
 
 use super::constructed::ConstructedFleet;
@@ -101,8 +102,14 @@ fn metrics_of_thousands_of_groups_stay_small() {
 
 #[test]
 fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
-    let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2)]);
+    let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2), ("twin".to_owned(), 2)]);
     fleet.in_regions();
+    let pool = |name| PoolName::new(name).unwrap();
+    let joined = AppliedJoined {
+        on: 0,
+        sides: Some([(pool("orders"), "bj".to_owned()), (pool("twin"), "nj".to_owned())]),
+        fill: None,
+    };
     let carts = AppliedRedisCluster {
         begins: None,
         on: 0,
@@ -111,6 +118,7 @@ fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     };
     let change = Box::new(FleetChange {
         redis_clusters: BTreeMap::from([(RedisClusterName::new("carts").unwrap(), carts)]),
+        joined: BTreeMap::from([(pool("both"), joined)]),
         ..FleetChange::default()
     });
     fleet.done(Command::ApplyFleet { change });

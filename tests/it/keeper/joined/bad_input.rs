@@ -72,8 +72,7 @@ fn long_commands_big_values_and_long_transactions_cross() {
 fn a_big_key_that_differs_is_named_and_copied_on_request() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = joined(&lab);
-    let script = "for number = 1, 20000 do redis.call('RPUSH', 'feed', number) end";
-    regions.call(BJ, &["EVAL", script, "0"]);
+    regions.call(BJ, &[&["RPUSH", "feed"][..], &["entry"].repeat(10_000)].concat());
     regions.wait_equal();
     regions.cut();
     regions.call(BJ, &["RPUSH", "feed", "bj"]);
@@ -86,7 +85,7 @@ fn a_big_key_that_differs_is_named_and_copied_on_request() {
     regions.wait_equal();
     assert_eq!(
         regions.call(NJ, &["LLEN", "feed"]),
-        crate::world::Value::Integer(20_002)
+        crate::world::Value::Integer(10_002)
     );
 }
 
