@@ -22,7 +22,7 @@ use cfgserver::core::state::{
     PoolChange, State, SwitchProof, apply,
 };
 use cfgserver::core::status::{FleetStatus, GroupStatus, Sources};
-use cfgserver::core::view::{Clients, Knowledge, NoFiles, Stats, SwitchCounts, View};
+use cfgserver::core::view::{Clients, NoFiles, Stats, SwitchCounts, View};
 
 const GROUPS_PER_HOST: usize = 20;
 const GIB: u64 = 1 << 30;
@@ -62,8 +62,6 @@ impl Sightings for ConstructedFleet {
         self.seen.get(&(group, address)).cloned()
     }
 }
-
-impl Knowledge for ConstructedFleet {}
 
 /// The instance of a group in zone a (1) or b (2).
 fn address(zone: u8, group: usize) -> Address {

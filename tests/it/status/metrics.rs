@@ -4,16 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use cfgserver::core::model::{RedisClusterConfig, RedisClusterName};
+use cfgserver::core::model::{Instant, RedisClusterConfig, RedisClusterName, Times};
 use cfgserver::core::pools::PoolName;
-use cfgserver::core::state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange};
-use cfgserver::core::view::SwitchCounts;
+use cfgserver::core::state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange, State};
+use cfgserver::core::view::{Knowledge, LeaderView, SwitchCounts};
 
 use super::constructed::ConstructedFleet;
 use crate::world::now;
 
 /// What the manual promises for 5,000 groups.
 const BYTES_MAX: usize = 5 << 20;
+
+impl Knowledge for ConstructedFleet {
+    fn as_leader(&self, _: &State, _: Times, _: Instant) -> Option<LeaderView> {
+        (self.node.leader == Some(self.node.id)).then(LeaderView::default)
+    }
+}
 
 /// The values by their series, with the names of all metrics. Fails on text that Prometheus would refuse.
 #[track_caller]
@@ -104,6 +110,7 @@ fn metrics_of_thousands_of_groups_stay_small() {
 fn the_manual_has_every_metric_and_rules_and_the_board_use_no_others() {
     let mut fleet = ConstructedFleet::new(&[("orders".to_owned(), 2), ("twin".to_owned(), 2)]);
     fleet.in_regions();
+    fleet.node.leader = Some(fleet.node.id);
     let pool = |name| PoolName::new(name).unwrap();
     let joined = AppliedJoined {
         on: 0,
