@@ -191,5 +191,5 @@ fn read_databases(info: Option<&Reply>) -> Result<Vec<u32>, String> {
     let Some(Reply::Bulk(info) | Reply::Verbatim(info)) = info else {
         return Err(refusal("INFO", info));
     };
-    Ok(databases(&String::from_utf8_lossy(info)))
+    Ok(databases(&String::from_utf8_lossy(info)).into_keys().collect())
 }

@@ -9,6 +9,7 @@
 //! Redis before 6.2.2           link down since 1970       an age beyond the uptime is none
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::core::model::{
@@ -339,9 +340,12 @@ pub fn first_in_backlog(info: &str) -> Option<u64> {
     first.filter(|_| number_in(info, "repl_backlog_active") == Some(1))
 }
 
-/// The databases that have keys, by the keyspace section of INFO.
-pub fn databases(keyspace: &str) -> Vec<u32> {
-    let database = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
+/// The databases that have keys, and how many, by the keyspace section of INFO.
+pub fn databases(keyspace: &str) -> BTreeMap<u32, u64> {
+    let database = |line: &str| {
+        let (number, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((number.parse().ok()?, counts.split(',').next()?.parse().ok()?))
+    };
     keyspace.lines().filter_map(database).collect()
 }
 

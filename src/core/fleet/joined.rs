@@ -413,7 +413,7 @@ fn warnings(
         &evicts,
         "maxmemory-policy is not noeviction. A key that one region evicts is deleted in both.",
     );
-    let has_others = |its: &JoinedInstance| databases(&its.info).into_iter().any(|database| database != 0);
+    let has_others = |its: &JoinedInstance| databases(&its.info).into_keys().any(|database| database != 0);
     warn(&has_others, "keys in other databases than 0 are not passed on.");
     let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
     let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);

@@ -45,7 +45,7 @@ pub struct Mark {
     /// Rises when the other side becomes the decider. The mark with the higher one is right about that.
     pub term: u64,
     pub decides: bool,
-    /// Rises when a filling begins. A follower with a lower one than its decider has missed that beginning.
+    /// Rises when a filling begins, at least to the time in milliseconds. A follower with a lower one than its decider has missed that beginning.
     pub fills: u64,
     pub filling: Filling,
     /// The replication id of the other side.

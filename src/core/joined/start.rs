@@ -50,8 +50,8 @@ pub struct Start {
     pub marks: [Mark; 2],
     /// Each stream is read behind this byte.
     pub behind: [u64; 2],
-    /// The ids of the decider's history.
-    pub ids: Ids,
+    /// The ids of the histories, by place.
+    pub ids: [Ids; 2],
 }
 
 /// The last byte up to `offset` of the history `id` that a side has. `None` if it does not know that history.
@@ -73,8 +73,11 @@ enum Rest {
 }
 
 impl Start {
-    pub fn plan(sides: &[Found; 2], wish: Wish, relay: u64) -> Result<Self, Undecided> {
-        let marks = [0, 1].map(|at| sides[at].mark.as_ref().filter(|mark| mark.epoch >= wish.epoch));
+    pub fn plan(sides: &[Found; 2], wish: Wish, relay: u64, now_ms: u64) -> Result<Self, Undecided> {
+        // A failover can bring back a mark from before an order to fill.
+        let epochs = sides.iter().flat_map(|side| &side.mark).map(|mark| mark.epoch);
+        let epoch = epochs.fold(wish.epoch, u64::max);
+        let marks = [0, 1].map(|at| sides[at].mark.as_ref().filter(|mark| mark.epoch == epoch));
         let highest = |of: fn(&Mark) -> u64| marks.iter().flatten().map(|mark| of(mark)).max().unwrap_or(0);
         let (mut term, mut fills) = (highest(|mark| mark.term), highest(|mark| mark.fills));
         let is_whole = |at: usize| marks[at].is_some_and(|mark| mark.filling == Filling::No && mark.fills == fills);
@@ -101,7 +104,7 @@ impl Start {
             Some(last) if is_whole(1 - last) => 1 - last,
             _ => match wish.fill.filter(|(_, epoch)| *epoch > highest(|mark| mark.epoch)) {
                 Some((filled, epoch)) if epoch <= wish.epoch => 1 - filled,
-                Some((_, epoch)) => return Self::plan(sides, Wish { epoch, ..wish }, relay),
+                Some((_, epoch)) => return Self::plan(sides, Wish { epoch, ..wish }, relay, now_ms),
                 None if sides[1 - wish.decider].is_empty => wish.decider,
                 None if sides[wish.decider].is_empty => 1 - wish.decider,
                 None => return Err(Undecided),
@@ -118,7 +121,7 @@ impl Start {
             let confirmed = marks[at].filter(|_| rests[at] != Rest::Unknown || marks[1 - at].is_none());
             Mark {
                 stamp: Stamp { relay, batch: 1 },
-                epoch: highest(|mark| mark.epoch).max(wish.epoch),
+                epoch,
                 term,
                 decides: at == decider,
                 id: sides[1 - at].ids.id.clone(),
@@ -141,15 +144,20 @@ impl Start {
             // The former decider has the better values of these keys.
             _ if sides[decider].has_names && marks[follower].is_some() => Filling::Saving,
             (Rest::Behind(_), Rest::Behind(_) | Rest::Gone) => Filling::Yes,
-            (Rest::Behind(_), Rest::Unknown) if marks[follower].is_none() && marks[decider].is_some() => Filling::Yes,
+            (Rest::Behind(_), Rest::Unknown) if sides[follower].mark.is_none() && marks[decider].is_some() => {
+                Filling::Yes
+            }
             _ => Filling::Saving,
         };
         first[follower].filling = needed.max(marks[follower].map_or(Filling::No, |mark| mark.filling));
-        fills += u64::from(needed != Filling::No);
+        if needed != Filling::No {
+            // The time makes it higher than that of a mark which is gone now, and which a failover may bring back.
+            fills = now_ms.max(fills + 1);
+        }
         first.iter_mut().for_each(|mark| mark.fills = fills);
         let mut behind = [0, 1].map(|at| first[at].confirmed);
         behind[decider] = readable(decider, behind[decider], u64::MAX).min(first[follower].judged);
-        let ids = sides[decider].ids.clone();
+        let ids = sides.each_ref().map(|side| side.ids.clone());
         Ok(Self {
             decider,
             marks: first,

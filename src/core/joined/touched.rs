@@ -27,6 +27,8 @@ pub(super) struct KeyWrites {
     pub(super) time: u64,
     pub(super) deleted: u64,
     pub(super) expired: u64,
+    /// An expiry that was not passed on.
+    pub(super) held_expiry: u64,
     /// The key was given back.
     pub(super) returned: u64,
     /// A write whose keys depend on each other.

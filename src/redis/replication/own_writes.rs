@@ -189,7 +189,7 @@ impl History {
             last: number("master_repl_offset")?,
             backlog: first_in_backlog(info),
             spare: size.saturating_sub(number("repl_backlog_histlen").unwrap_or(size)),
-            databases: databases(info),
+            databases: databases(info).into_keys().collect(),
             needs_replicas: text("min_slaves_good_slaves").is_some(),
             may_evict: is_limited && text("maxmemory_policy") != Some("noeviction"),
             has_evicted: number("evicted_keys").is_some_and(|keys| keys > 0),

@@ -32,7 +32,7 @@ use world::World;
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "sim::joined",
     replay: "scripts/sim --joined --seed",
-    kept: &[],
+    kept: &[120_435, 355_818, 454_058, 466_591, 471_461, 870_650, 921_744],
     seeds: 1_000,
     run,
 };

@@ -234,7 +234,7 @@ impl Process {
             }
             (self.found[0].head, self.found[0].is_empty) = (server.head(), server.keys_of_clients().next().is_none());
             let found = [self.found[0].clone(), self.found[1].clone()];
-            self.start = Start::plan(&found, world.wish, self.number).ok();
+            self.start = Start::plan(&found, world.wish, self.number, world.now).ok();
             world.tell(0, || {
                 format!("relay {} finds {found:?}, and plans {:?}", self.number, self.start)
             });

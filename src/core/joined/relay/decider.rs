@@ -7,8 +7,9 @@ use super::sender::HELD_MS;
 use super::{End, Order, Relay, Side};
 use crate::core::defects::{self, Mutation};
 use crate::core::joined::batch::Step;
-use crate::core::joined::mark::{Filling, Stamp};
+use crate::core::joined::mark::{Filling, Mark, Stamp};
 use crate::core::joined::signal::Signal;
+use crate::core::joined::start::shared_until;
 use crate::core::joined::touched::{Meeting, Touched, owned_entry};
 use crate::core::joined::units::{Item, Unit};
 use crate::core::writes::{Part, Reach, Touch, Way, Write};
@@ -58,6 +59,19 @@ impl Relay {
             self.end = Some(End::Replaced);
         }
         let (end, is_new) = (unit.end, unit.end > self.first[1].applied);
+        // The follower may have got these writes back while it decided.
+        let is_lost = |mark: &Mark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
+        if self.straddled.is_some()
+            && unit
+                .mark()
+                .is_some_and(|mark| mark.term < self.first[0].term && is_lost(mark))
+        {
+            for item in &unit.items {
+                if let Item::Write(write) = item {
+                    self.count_if_straddled(write, end);
+                }
+            }
+        }
         for item in unit
             .items
             .into_iter()
@@ -169,12 +183,11 @@ impl Relay {
 
     /// Whether an earlier relay may have sent an older write behind a replacing one of the decider.
     fn may_have_lost_before(&self, touch: &Touch, end: u64) -> bool {
-        let sent = self.flights.touched.get(&touch.key, self.echoed);
-        let sent =
-            sent.filter(|writes| writes.written <= self.first[0].applied && writes.overwrites(touch, self.echoed));
-        let sent_ms = sent.and_then(|writes| self.follower_times.latest_ms(writes.written));
+        let sent = self.sent_before.get(&touch.key, self.echoed);
+        let sent = sent.filter(|writes| writes.overwrites(touch, self.echoed));
+        let sent_ms = sent.and_then(|writes| self.follower_times.latest_ms(writes.last_to(touch)));
         let is_younger = sent_ms.is_some_and(|sent_ms| sent_ms + HELD_MS < self.decider_wrote_ms(end));
-        is_younger && matches!(touch.way, Way::Replaces | Way::Edits) && !self.flights.may_have_written(&touch.key)
+        is_younger && matches!(touch.way, Way::Replaces | Way::Edits)
     }
 
     /// An older write of the follower was on its way already, and has overwritten this one. The follower makes it its own, and so sends it
@@ -258,7 +271,12 @@ impl Relay {
             (true, _) => Some(Step::GiveBack(key.clone(), end)),
             (false, _) if self.unsettled.is_big(key) => Some(Step::Run(Write::deletion(key.clone()).words)),
             // It may have a time that the decider has replaced.
-            (false, _) if self.unsettled.awaits_copy(key) => None,
+            (false, _) if self.unsettled.awaits_copy(key) => {
+                self.expect_return(key, end);
+                self.applied.entry(key, end).held_expiry = end;
+                self.stale_since_ms.get_or_insert(self.now_ms);
+                None
+            }
             (false, _) => Some(Step::Expire(key.clone(), end)),
         };
         if let Some(step) = step {
@@ -268,6 +286,20 @@ impl Relay {
         if is_linked || self.unsettled.is_big(key) {
             self.unsettle(key);
             self.unsettled.ask_again(key);
+        }
+    }
+
+    /// A client of the follower has given a key a time before the follower knew of its expiry, which was left to a copy.
+    pub(super) fn expire_if_held(&mut self, key: &Bytes) {
+        let held = self
+            .applied
+            .get(key, self.judged)
+            .map_or(0, |writes| writes.held_expiry);
+        if held > self.judged {
+            self.applied.entry(key, held).held_expiry = 0;
+            self.to_follower.push(Step::Expire(key.clone(), held));
+            // An earlier batch may name the byte that was handled last.
+            self.expect_return(key, self.handled + 1);
         }
     }
 

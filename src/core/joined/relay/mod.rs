@@ -107,9 +107,8 @@ pub struct Counts {
 pub struct Relay {
     limits: Limits,
     now_ms: u64,
-    /// The ids of the decider's history.
-    ids: Ids,
-    /// The first marks on the decider and on the follower.
+    /// The ids of the histories, and the first marks: of the decider, and of the follower.
+    ids: [Ids; 2],
     first: [Mark; 2],
     to_decider: Outbox,
     to_follower: Outbox,
@@ -135,6 +134,8 @@ pub struct Relay {
     backlog: Classifier,
     /// Replacing writes that were held up, and are on their way now.
     sent_old: Touched,
+    /// Writes that an earlier relay has sent or dropped.
+    sent_before: Touched,
 
     /// The decider's stream is read behind this byte.
     read_behind: u64,
@@ -191,6 +192,7 @@ impl Relay {
             echoed: follower.confirmed,
             backlog: Classifier::new(decider.confirmed),
             sent_old: Touched::default(),
+            sent_before: Touched::default(),
             read_behind: start.behind[start.decider],
             waiting: VecDeque::new(),
             handled: start.behind[start.decider],
@@ -210,7 +212,7 @@ impl Relay {
             is_scanned: false,
             hands_over: false,
             stale_since_ms: None,
-            ids: start.ids,
+            ids: [start.decider, 1 - start.decider].map(|at| start.ids[at].clone()),
             first: [decider, follower],
         }
     }
@@ -357,6 +359,7 @@ impl Relay {
     fn sweep(&mut self) {
         self.flights.release(self.echoed);
         self.sent_old.sweep(self.echoed);
+        self.sent_before.sweep(self.echoed);
         self.applied.sweep(self.judged);
         while self.applied_links.front().is_some_and(|(end, _)| *end <= self.judged) {
             self.applied_links.pop_front();

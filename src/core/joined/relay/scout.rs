@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::flights::{Author, Flight, Outgoing};
-use super::{End, Relay, Side};
+use super::sender::HELD_MS;
+use super::{End, Order, Relay, Side};
 use crate::core::defects::{self, Mutation};
 use crate::core::joined::mark::Filling;
 use crate::core::joined::signal::Signal;
@@ -13,7 +14,7 @@ use crate::core::joined::start::shared_until;
 use crate::core::joined::touched::Meeting;
 use crate::core::joined::units::{Item, Unit};
 use crate::core::keepers::Ids;
-use crate::core::writes::{Reach, Write};
+use crate::core::writes::{Part, Reach, Touch, Write};
 
 /// Sorts the items of the follower's units.
 #[derive(Debug)]
@@ -58,7 +59,7 @@ impl Classifier {
         );
         // Of an unknown history nothing is sent again: the decider may have it.
         let mut is_lost = !is_kept && shared.is_some_and(|(shared, _)| shared.is_some());
-        self.seen = before.max(shared.and_then(|(shared, _)| shared).unwrap_or(0));
+        self.seen = shared.and_then(|(shared, _)| shared).unwrap_or(before);
         let (mut items, mut doubted, mut own) = (Vec::new(), Vec::new(), None);
         for item in unit.items {
             let write = match item {
@@ -118,10 +119,10 @@ impl Relay {
         let (lag_ms, seen_ms) = self.scout_lag;
         let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
         let Classified {
-            flight,
+            mut flight,
             doubted,
             lost_behind,
-        } = self.scout.classify(unit, &self.ids, written_ms);
+        } = self.scout.classify(unit, &self.ids[0], written_ms);
         self.scouted = flight.end;
         let was_sent = flight.end <= self.first[0].applied;
         if let Some(behind) = lost_behind {
@@ -130,6 +131,13 @@ impl Relay {
                 behind,
                 mark.is_some_and(|(.., filling)| filling != Filling::No),
             );
+        }
+        if was_sent {
+            flight
+                .writes()
+                .for_each(|write| self.sent_before.add(write, flight.end));
+        } else {
+            flight.items.retain_mut(|item| self.keep_unbeaten(item));
         }
         for item in &flight.items {
             self.judge(item, was_sent);
@@ -196,6 +204,28 @@ impl Relay {
         }
     }
 
+    /// A write that the relay has made again is not sent where a client has made a younger one just before it. Returns whether a part is left.
+    fn keep_unbeaten(&mut self, item: &mut Outgoing) -> bool {
+        let Outgoing::Write(write, Author::Relay { at_ms: at_ms @ 1.., .. }) = item else {
+            return true;
+        };
+        let is_beaten = |touch: &Touch| {
+            let last = self
+                .flights
+                .touched
+                .get(&touch.key, self.echoed)
+                .map(|writes| writes.last_to(touch));
+            let last = last.filter(|last| *last > self.echoed);
+            last.is_some_and(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > *at_ms + HELD_MS)
+        };
+        let (Some(beaten), rest) = (write.only(is_beaten), write.only(|touch| !is_beaten(touch))) else {
+            return true;
+        };
+        beaten.keys().for_each(|key| self.unsettle(key));
+        self.orders.push(Order::Save(Side::Decider, beaten.words));
+        rest.map(|rest| *write = rest).is_some()
+    }
+
     /// Compares an item with the decider's writes that the follower had not applied yet when it was made.
     fn judge(&mut self, item: &Outgoing, was_sent: bool) {
         let deletion;
@@ -218,6 +248,8 @@ impl Relay {
             }
         };
         write.keys().for_each(|key| self.unwatch(key));
+        let timed = write.touches.iter().filter(|touch| touch.part == Part::Time);
+        timed.for_each(|touch| self.expire_if_held(&touch.key));
         let meets = |touch: &&_| self.applied.meet(touch, self.judged) != Meeting::Free;
         let met = Vec::from_iter(write.touches.iter().filter(meets).map(|touch| touch.key.clone()));
         for key in met

@@ -47,7 +47,7 @@ impl Relay {
     /// Takes the next unit of the second reading.
     pub fn take_backlog(&mut self, unit: Unit) {
         if unit.end > self.sent {
-            let flight = self.backlog.classify(unit, &self.ids, self.now_ms).flight;
+            let flight = self.backlog.classify(unit, &self.ids[0], self.now_ms).flight;
             self.send_flight(&flight);
         }
     }

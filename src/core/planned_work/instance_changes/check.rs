@@ -67,7 +67,7 @@ impl GroupData {
         Self {
             release: facts.map(|facts| facts.release.clone()).unwrap_or_default(),
             bytes: facts.map_or(0, |facts| facts.memory.used),
-            database: databases(&String::from_utf8_lossy(info)).into_iter().max(),
+            database: databases(&String::from_utf8_lossy(info)).into_keys().max(),
             access: None,
         }
     }

@@ -7,7 +7,7 @@ use super::super::Keeper;
 use super::Halt;
 use super::primary::{FIRST_CURSOR, Primary, REPLY_LIMIT, word};
 use super::streams::{Feed, NoFeed};
-use crate::core::detection::parse_info;
+use crate::core::detection::{databases, parse_info};
 use crate::core::joined::{
     APPLY_SCRIPT, CLAIM_SCRIPT, COPY_SCRIPT, Filling, Found, Mark, Stamp, Start, UNSETTLED, Wish,
 };
@@ -187,18 +187,11 @@ async fn look(primary: &mut Primary, side: &PairSide, claim: Stamp) -> Result<Se
         },
         head: facts.primary_offset,
         kept_behind: 0,
-        is_empty: keys_of_database_0(info) <= u64::from(has_mark) + names.unsigned_abs(),
+        is_empty: databases(&String::from_utf8_lossy(info)).get(&0).copied().unwrap_or(0)
+            <= u64::from(has_mark) + names.unsigned_abs(),
         has_names: *names > 0,
     };
     Ok(Seen { found, facts, has_mark })
-}
-
-fn keys_of_database_0(info: &[u8]) -> u64 {
-    let info = String::from_utf8_lossy(info);
-    let keys = info
-        .lines()
-        .find_map(|line| line.strip_prefix("db0:keys=")?.split(',').next()?.parse().ok());
-    keys.unwrap_or(0)
 }
 
 /// Plans the start until both streams can be read from where it says.
@@ -216,7 +209,7 @@ async fn open_streams(
     };
     loop {
         let found = seen.each_ref().map(|seen| seen.found.clone());
-        let start = Start::plan(&found, wish, number).map_err(|_| Halt::Undecided)?;
+        let start = Start::plan(&found, wish, number, keeper.clock.wall().0).map_err(|_| Halt::Undecided)?;
         let open = |side: usize| {
             Feed::open(
                 &pair.sides[side],
