@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::core::api::RaftRole;
 use crate::core::commands::{Effect, Session};
-use crate::core::model::Group;
+use crate::core::model::{DAY_MS, Group};
 use crate::core::resp::Reply;
 use crate::core::sentinel::{GroupLines, InfoText, Layout, REDIS_VERSION, SentinelSection, errors};
 use crate::core::view::{ListenerMode, View};
@@ -32,7 +32,6 @@ const SENTINEL: &str = "sentinel";
 const HZ: u64 = 10;
 /// Redis's clock for the age of keys has 24 bits of seconds.
 const LRU_CLOCK_MAX: u64 = (1 << 24) - 1;
-const DAY_MS: i128 = 86_400_000;
 /// As Redis names it.
 const OS: &str = if cfg!(target_os = "linux") {
     "Linux"
@@ -278,7 +277,7 @@ fn security(text: &mut InfoText, _: &Session, view: &View<'_>) {
     for (key, end) in ends {
         if let Some(end) = end {
             let left_ms = i128::from(end.0) - i128::from(view.times.wall.0);
-            text.line(key, left_ms.div_euclid(DAY_MS));
+            text.line(key, left_ms.div_euclid(DAY_MS.into()));
         }
     }
 }

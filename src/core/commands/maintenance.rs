@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use crate::core::commands::client::parse_unsigned;
-use crate::core::model::{Age, Automatic, Setting, Timestamp};
+use crate::core::model::{Age, Automatic, DAY_MS, Setting, Timestamp};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
 use crate::core::view::View;
 
 /// The farthest end. One that was given in milliseconds by mistake is beyond it.
-const AHEAD_MS_MAX: Age = 366 * 86_400_000;
+const AHEAD_MS_MAX: Age = 366 * DAY_MS;
 
 /// The setting and the words behind it.
 pub(super) fn parse<'a>(view: &View<'_>, option: &[u8], words: &'a [Bytes]) -> Result<(Setting, &'a [Bytes]), Reply> {

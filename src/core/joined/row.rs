@@ -8,6 +8,7 @@ use crate::core::keepers::{CheckReport, JoinedReport, KeeperRow};
 use crate::core::model::is_default;
 use crate::core::pools::PoolName;
 use crate::core::state::State;
+use crate::core::text::count;
 
 /// `CFG JOINED`
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -98,6 +99,15 @@ impl JoinedRow {
             Some((server, why)) => format!("{server}: {why}"),
             None => format!("no keeper in {} runs a relay for them", self.regions[1]),
         }
+    }
+
+    /// What an operator has to decide, if anything.
+    pub fn decision(&self) -> Option<String> {
+        let (name, undecided) = (&self.name, &self.report.undecided);
+        let (first, servers) = (undecided.first()?, count(undecided.len() as u64, "server"));
+        Some(format!(
+            "no region is known to have all data of {servers} ({first}). Name the pool to replace: cfgserver joined {name} --fill POOL"
+        ))
     }
 
     /// Whether both regions have the same data, but for the writes of a moment.

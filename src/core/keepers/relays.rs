@@ -54,6 +54,12 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
             [0, 1].map(|side| Vec::from_iter(state.joins().keepers.iter().filter(|keeper| is_there(side, keeper))));
         for (server, groups) in state.pairs_of(joined) {
             let first = groups[0].name.clone().min(groups[1].name.clone());
+            let best = there[1 - joined.decider]
+                .iter()
+                .min_by_key(|keeper| KeptGroups::rank(***keeper, &first));
+            if best != Some(&&keeper) {
+                continue;
+            }
             let sides = [0, 1].map(|side| {
                 let (group, mut keepers) = (groups[side], Vec::from_iter(there[side].iter().copied().copied()));
                 keepers.sort_by_cached_key(|keeper| KeptGroups::rank(*keeper, &first));
@@ -66,19 +72,17 @@ pub(super) fn pairs_of(state: &State, regions: Regions<'_>, keeper: Address) -> 
                     keepers,
                 }
             });
-            if sides[1 - joined.decider].keepers.first() == Some(&keeper) {
-                let pair = Pair {
-                    joined: name.to_string(),
-                    server: server.to_string(),
-                    sides,
-                    decider: joined.decider,
-                    epoch: joined.epoch,
-                    fill: joined.fill,
-                    compare: joined.compare,
-                    big: joined.big,
-                };
-                pairs.insert(first, pair);
-            }
+            let pair = Pair {
+                joined: name.to_string(),
+                server: server.to_string(),
+                sides,
+                decider: joined.decider,
+                epoch: joined.epoch,
+                fill: joined.fill,
+                compare: joined.compare,
+                big: joined.big,
+            };
+            pairs.insert(first, pair);
         }
     }
     pairs
@@ -125,6 +129,9 @@ pub struct JoinedReport {
     pub held: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held_keys: Vec<KeyExample>,
+    /// The first server whose releases differ so, and what to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub no_copies: Option<String>,
     /// When the oldest of the last comparisons of all keys ended; `None` if a pair has had none.
     pub compared_at: Option<Timestamp>,
     /// The last order to compare that all have carried out.
@@ -232,6 +239,7 @@ impl JoinedReport {
             *sum += more;
         }
         self.behind_ms = self.behind_ms.max(other.behind_ms);
+        self.no_copies = self.no_copies.take().or_else(|| other.no_copies.clone());
         self.wrong_clock = self.wrong_clock.max(other.wrong_clock);
         let room = EXAMPLES_MAX.saturating_sub(self.faults.len());
         self.faults.extend(other.faults.clone().into_iter().take(room));

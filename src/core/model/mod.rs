@@ -102,7 +102,7 @@ pub use slot_work::{
 pub use slots::Slots;
 pub use standing::{NODE_CHARS, OwnCluster, Side, Standing};
 pub use stream_history::StreamHistory;
-pub use time::{Age, Instant, Times, Timestamp, parse_time};
+pub use time::{Age, DAY_MS, Instant, Times, Timestamp, parse_time};
 pub use value_change::ValueChange;
 pub use write_refusal::WriteRefusal;
 

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 /// A length of time in milliseconds.
 pub type Age = u64;
 
+pub const DAY_MS: Age = 86_400_000;
+
 /// Wall-clock time in milliseconds since 1970, as in log entries. Never used to measure silence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]

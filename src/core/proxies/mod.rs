@@ -23,10 +23,10 @@ pub use registry::{ClientLists, ProxyRow, Registry, RunningPool};
 pub use report::{HANGS, NAMED, ProxyNews, ProxyReport, ProxyRequest, ProxyState, SeenProxy, char_word, is_localhost};
 pub use ring_id::{ring_id, ring_id_of_document};
 
-use crate::core::model::Age;
+use crate::core::model::{Age, DAY_MS};
 
 /// An agent reports every minute. One that has been silent for so long needs attention: its proxy runs on with the addresses
 /// that it has, and follows no primary that moves.
 pub const SILENT_MS: Age = 120_000;
 /// An agent that was silent for so long is forgotten.
-const FORGOTTEN_MS: Age = 24 * 3_600_000;
+const FORGOTTEN_MS: Age = DAY_MS;

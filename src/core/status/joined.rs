@@ -3,13 +3,13 @@
 use super::{Finding, FleetStatus};
 use crate::core::joined::JoinedRow;
 use crate::core::keepers::{CLOCK_MS_MAX, KeeperRow};
-use crate::core::model::{Age, Timestamp};
+use crate::core::model::{Age, DAY_MS, Timestamp};
 use crate::core::text::{count, span};
 
 /// Writes may take so long to reach the other region.
 const BEHIND_MS_MAX: Age = 10_000;
 /// Keys that differed, and writes that have lost, are shown for so long.
-const SHOWN_MS: Age = 24 * 3_600_000;
+const SHOWN_MS: Age = DAY_MS;
 
 impl FleetStatus {
     pub(super) fn add_joined(&mut self, keepers: &[KeeperRow]) {
@@ -48,11 +48,7 @@ fn is_recent(at: Timestamp, now: Timestamp) -> bool {
 fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
     let (report, name, mut found) = (&row.report, &row.name, Vec::new());
     let undecided = report.undecided.len() as u64;
-    if let Some(first) = report.undecided.first() {
-        let text = format!(
-            "no region is known to have all data of {} ({first}). Name the pool to replace: cfgserver joined {name} --fill POOL",
-            count(undecided, "server")
-        );
+    if let Some(text) = row.decision() {
         found.push(finding(row, "joined-undecided", text, "needs a decision"));
     }
     if row.stopped() > undecided {

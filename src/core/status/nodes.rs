@@ -8,13 +8,12 @@ use super::drains::is_announced;
 use super::findings::{finding, note};
 use super::{Finding, NodeRow, Sources};
 use crate::core::api::{NodeStatus, PeerStatus};
-use crate::core::model::{Age, Complaints, Node, NodeId, NodeRole};
+use crate::core::model::{Age, Complaints, DAY_MS, Node, NodeId, NodeRole};
 use crate::core::text::{are, count_that, have, span};
 
 /// A certificate is mentioned when it expires within this time, and needs attention within the shorter one.
 const EXPIRES_SOON_MS: Age = 30 * DAY_MS;
 pub(super) const EXPIRES_NOW_MS: Age = 7 * DAY_MS;
-const DAY_MS: Age = 24 * 3_600_000;
 
 const MIB: u64 = 1 << 20;
 /// The alert for a disk that is nearly full begins here, too.

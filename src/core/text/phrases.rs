@@ -1,6 +1,6 @@
 //! Numbers in words.
 
-use crate::core::model::{Age, Loss, LossCount, Timestamp};
+use crate::core::model::{Age, DAY_MS, Loss, LossCount, Timestamp};
 
 /// The beginning of a text, in whole characters.
 pub fn shortened(text: &str, bytes_max: usize) -> &str {
@@ -133,7 +133,6 @@ pub fn until(end: Timestamp, now: Timestamp) -> String {
 
 /// `today 14:02 UTC`, `yesterday 14:02 UTC`, `2026-03-12 14:02 UTC`.
 pub fn day_and_time(at: Timestamp, now: Timestamp) -> String {
-    const DAY_MS: Age = 24 * 3_600_000;
     let (date, time) = at.date_and_time();
     let time = time.get(..5).unwrap_or(&time);
     let is_day = |day: Timestamp| day.date_and_time().0 == date;

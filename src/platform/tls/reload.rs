@@ -10,13 +10,12 @@ use tracing::{info, warn};
 
 use super::load::Loaded;
 use super::{Tls, TlsFiles};
-use crate::core::model::{Age, Timestamp};
+use crate::core::model::{Age, DAY_MS, Timestamp};
 use crate::platform::clock::{self, Clock};
 use crate::platform::lock;
 
 /// How often the files are looked at.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
-const DAY_MS: Age = 86_400_000;
 /// How long before the end of a certificate the log begins to warn.
 const WARN_BEFORE_MS: Age = 30 * DAY_MS;
 

@@ -226,12 +226,8 @@ fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
         if row.stopped() > undecided.len() as u64 || !row.report.faults.is_empty() {
             _ = writeln!(text, "! {name}: {}", row.why_stopped());
         }
-        if let Some(first) = undecided.first() {
-            let servers = count(undecided.len() as u64, "server");
-            _ = writeln!(
-                text,
-                "! {name}: no region is known to have all data of {servers} ({first}). Name the pool to replace: cfgserver joined {name} --fill POOL"
-            );
+        if let Some(decision) = row.decision() {
+            _ = writeln!(text, "! {name}: {decision}");
         }
         if has_details {
             text.push_str(&details(row));
@@ -242,6 +238,9 @@ fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
 
 fn details(row: &JoinedRow) -> String {
     let (report, mut text) = (&row.report, String::new());
+    if let Some(why) = &report.no_copies {
+        _ = writeln!(text, "\nNot settled: {why}");
+    }
     for (title, examples) in [
         ("Differed", &report.differing),
         ("Not settled", &report.held_keys),

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
-use crate::core::model::{Age, Event, GroupName, Revision, Timestamp};
+use crate::core::model::{Age, DAY_MS, Event, GroupName, Revision, Timestamp};
 use crate::core::state::{CLOCKS_DIFFER_MS, Entry, State, Touched};
 
 pub use record::{Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched};
@@ -45,7 +45,7 @@ struct Shelf {
 
 impl History {
     /// Before `DATES_LEVEL`, older records are removed.
-    pub const AGE_MS_MAX: Age = 90 * 24 * 3_600_000;
+    pub const AGE_MS_MAX: Age = 90 * DAY_MS;
     /// Records of one sort.
     pub const RECORDS_MAX: usize = 10_000;
     /// Bytes of the records of one sort, about.

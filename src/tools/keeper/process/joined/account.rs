@@ -8,12 +8,11 @@ use crate::core::joined::{Counts, Filling, Relay, Side};
 use crate::core::keepers::{
     CLOCK_MS_MAX, EXAMPLES_MAX, JoinedReport, KeyExample, OutdatedWrites, Pair, add_counts, add_examples,
 };
-use crate::core::model::{Address, Age, Instant, Timestamp};
+use crate::core::model::{Address, Age, DAY_MS, Instant, Timestamp};
 use crate::core::text::{count, data_size};
 
 /// A relay that does not run for so long has failed: a failover takes some seconds.
 const FAULT_MS: Age = 8_000;
-const DAY_MS: u64 = 86_400_000;
 const KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug, Default)]
@@ -115,26 +114,16 @@ impl Account {
                 format!("{size}: not copied, it would block both primaries (--big)"),
             )
         });
-        let (held, held_keys) = match no_copies.filter(|_| unsettled > 0) {
-            Some(why) => (
-                unsettled,
-                vec![example(
-                    server,
-                    b"*",
-                    Timestamp(0),
-                    format!("{why}: upgrade it, or let it decide"),
-                )],
-            ),
-            None => (relay.big_count() as u64, big.collect()),
-        };
+        let no_copies = no_copies.filter(|_| unsettled > 0);
         let report = JoinedReport {
             running: 1,
             filling: u64::from(relay.filling() != Filling::No),
             behind_ms: relay.behind_ms(),
             behind_bytes: relay.behind_bytes(),
             unsettled,
-            held,
-            held_keys,
+            held: no_copies.map_or(relay.big_count() as u64, |_| unsettled),
+            held_keys: big.collect(),
+            no_copies: no_copies.map(|why| format!("{server}: {why}: upgrade it, or let it decide")),
             ..JoinedReport::default()
         };
         // It has no news of the decider before that.

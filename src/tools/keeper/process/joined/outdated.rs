@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use super::super::{Keeper, folder_of};
 use super::account::Account;
 use crate::core::keepers::OutdatedWrites;
-use crate::core::model::{GroupName, Timestamp};
+use crate::core::model::{DAY_MS, GroupName, Timestamp};
 use crate::core::resp::encode_request;
 use crate::platform::lock;
 
@@ -61,7 +61,7 @@ fn append(path: &Path, bytes: &[u8], now: Timestamp) -> io::Result<()> {
 }
 
 fn remove_old(folder: &Path, now: Timestamp) -> io::Result<()> {
-    let (oldest, _) = Timestamp(now.0.saturating_sub(KEPT_DAYS * 86_400_000)).date_and_time();
+    let (oldest, _) = Timestamp(now.0.saturating_sub(KEPT_DAYS * DAY_MS)).date_and_time();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
