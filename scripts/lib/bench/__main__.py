@@ -13,13 +13,13 @@ sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import at_rest
 import fanout
 import fleet_file
-import joined
 import keeper
 import limits
 import lookups
 import monitoring
 import plot
 import pools
+import proxy
 import raft
 import regions
 import storm
@@ -30,7 +30,8 @@ from scene import Cfgserver, Sentinel, say
 SECTIONS = {"lookups": lookups.measure, "lists": lookups.lists, "fanout": fanout.measure, "limits": limits.measure,
             "pools": pools.measure, "fleet-file": fleet_file.measure, "monitoring": monitoring.measure,
             "rest": at_rest.measure, "storm": storm.measure, "writes": raft.writes, "leader-loss": raft.leader_loss,
-            "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure, "joined": joined.measure}
+            "recovery": raft.recovery, "regions": regions.measure, "keeper": keeper.measure, "joined": regions.measure_joined,
+            "proxy": proxy.measure}
 # Factors for counts and durations with --quick and --smoke.
 QUICK, SMOKE = 0.2, 0.005
 
@@ -49,7 +50,7 @@ def arguments():
     parser.add_argument("--only", choices=[Sentinel.name, Cfgserver.name], help="measure one of the two")
     parser.add_argument("--groups", type=sizes, default=None, metavar="N,N",
                         help="fleet sizes for rest (default 100,1000; 5000 needs 20,000 file descriptors per process), "
-                        "and for regions (default 200, of real Redis servers)")
+                        "and for regions and joined (default 200, of real Redis servers)")
     parser.add_argument("--storm-groups", type=sizes, default=None, metavar="N,N",
                         help="fleet sizes for storm (default 1,50,200,1000)")
     parser.add_argument("--deeds", dest="actions", type=actions, default=storm.ACTIONS, metavar="ACTION,ACTION",

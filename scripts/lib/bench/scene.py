@@ -8,15 +8,13 @@ import time
 
 import planes
 from planes import NODES, QUORUM
-from processes import Workspace, wait_until
+from processes import Cost, Workspace, wait_until
 from resp import Closed, Connection, ReplyError, call, fields, section, try_call
 
 # Groups per fleet process, so that 20,000 file descriptors are enough.
 GROUPS_PER_PROCESS = {"redis-sentinel": 1_200, "cfgserver": 2_000}
 # Ports of the instances. Different ones, so that both fleets can run at the same time.
 FLEET_PORTS = {"redis-sentinel": 7000, "cfgserver": 7001}
-CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 def say(text):
@@ -179,25 +177,6 @@ def start_limit(workspace, given, reply=None):
     workspace.start(f"limit-{port}", words)
     wait_until("the limit server replies", 10, lambda: try_call(port, "PING"))
     return port
-
-
-class Cost:
-    """Resources that the process of a node uses."""
-
-    def __init__(self, process):
-        self.pid = process.child.pid
-
-    def cpu_s(self):
-        with open(f"/proc/{self.pid}/stat", encoding="ascii") as file:
-            words = file.read().rpartition(")")[2].split()
-        return (int(words[11]) + int(words[12])) / CLOCK_TICKS
-
-    def memory_mib(self):
-        with open(f"/proc/{self.pid}/statm", encoding="ascii") as file:
-            return int(file.read().split()[1]) * PAGE_BYTES / (1 << 20)
-
-    def descriptors(self):
-        return len(os.listdir(f"/proc/{self.pid}/fd"))
 
 
 __all__ = ["Cfgserver", "Closed", "Cost", "Fleet", "Scene", "Sentinel", "call", "name_of", "say",

@@ -11,6 +11,8 @@ import time
 
 from resp import Closed, call, section, try_call
 
+CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
+PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 # Below the range that the kernel uses for outgoing connections.
 PORT_LOW, PORT_COUNT = 20_000, 10_000
 # A port is reserved by listening on it at this loopback address. Other programs that do the same skip the port, and
@@ -172,3 +174,26 @@ def keys_missing(port, keys):
         missing += len(part) - found
     connection.close()
     return missing
+
+
+class Cost:
+    """Resources that a process uses."""
+
+    def __init__(self, process):
+        self.pid = process.child.pid
+
+    def cpu_s(self):
+        with open(f"/proc/{self.pid}/stat", encoding="ascii") as file:
+            words = file.read().rpartition(")")[2].split()
+        return (int(words[11]) + int(words[12])) / CLOCK_TICKS
+
+    def memory_mib(self):
+        with open(f"/proc/{self.pid}/statm", encoding="ascii") as file:
+            return int(file.read().split()[1]) * PAGE_BYTES / (1 << 20)
+
+    def most_memory_mib(self):
+        with open(f"/proc/{self.pid}/status", encoding="ascii") as file:
+            return next(int(line.split()[1]) for line in file if line.startswith("VmHWM")) / 1024
+
+    def descriptors(self):
+        return len(os.listdir(f"/proc/{self.pid}/fd"))

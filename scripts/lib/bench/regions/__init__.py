@@ -1,4 +1,4 @@
-"""Measures a planned switch, a takeover and the return of a region, with real Redis and a round trip of 30 ms."""
+"""Measures a planned switch, a takeover, the return of a region and joined pools, with real Redis and a round trip of 30 ms."""
 
 import json
 import os
@@ -15,13 +15,22 @@ ENCLOSURE = ["nice", "-n", "-5", "setpriv", "--pdeathsig", "KILL",
 
 
 def measure(planes, given, results):
+    enclosed(planes, given, results, "regions", given.scaled(TRIES))
+
+
+def measure_joined(planes, given, results):
+    enclosed(planes, given, results, "joined", given.scaled(1_000))
+
+
+def enclosed(planes, given, results, section, amount):
+    """`amount` is the number of tries for regions, and the thousandths of the usual counts for joined pools."""
     if Cfgserver not in planes:
         return
     if os.geteuid() != 0:
         raise RuntimeError("root is needed, for network namespaces")
     folder = tempfile.mkdtemp(prefix="cfgserver-regions.")
     file = os.path.join(folder, "results.json")
-    words = [sys.executable, os.path.dirname(__file__), given.binary, given.region_groups[0], given.scaled(TRIES), file]
+    words = [sys.executable, os.path.dirname(__file__), section, given.binary, given.region_groups[0], amount, file]
     finished = subprocess.run([*ENCLOSURE, *map(str, words)], env={**os.environ, "TMPDIR": folder}, check=False)
     if os.path.exists(file):
         with open(file, encoding="utf-8") as text:

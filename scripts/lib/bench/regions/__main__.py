@@ -1,4 +1,4 @@
-"""Measures two regions with a link between them, in namespaces that the section `regions` has made."""
+"""Measures two regions with a link between them, in namespaces that the sections `regions` and `joined` have made."""
 
 import json
 import os
@@ -7,6 +7,7 @@ import sys
 sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "compare"))
 
 import comeback
+import joined
 import places
 import planned
 import streams
@@ -16,15 +17,24 @@ import takeover
 FEW = 5
 
 
+def parts_of_regions(binary, groups, tries):
+    few = min(groups, FEW)
+    return {f"switch of {few}": lambda: planned.measure(binary, few),
+            f"switch of {groups}": lambda: planned.measure(binary, groups),
+            f"takeover of {groups}": lambda: takeover.measure(binary, groups),
+            "return": lambda: comeback.measure(binary, few, tries), "link": lambda: streams.measure(binary)}
+
+
+def parts_of_joined(binary, groups, thousandths):
+    return {"one pair": lambda: joined.measure(binary, thousandths / 1_000),
+            f"{groups} quiet pairs": lambda: joined.quiet(binary, groups, thousandths / 1_000)}
+
+
 def main():
-    binary, groups, tries, file = sys.argv[1], int(sys.argv[2]), int(sys.argv[3]), sys.argv[4]
+    section, binary, groups, amount, file = sys.argv[1:]
     places.make()
     results = {}
-    few = min(groups, FEW)
-    parts = {f"switch of {few}": lambda: planned.measure(binary, few),
-             f"switch of {groups}": lambda: planned.measure(binary, groups),
-             f"takeover of {groups}": lambda: takeover.measure(binary, groups),
-             "return": lambda: comeback.measure(binary, few, tries), "link": lambda: streams.measure(binary)}
+    parts = {"regions": parts_of_regions, "joined": parts_of_joined}[section](binary, int(groups), int(amount))
     for name, measure in parts.items():
         results[name] = measure()
         print(f"    {name} measured", flush=True)

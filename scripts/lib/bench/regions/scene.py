@@ -25,14 +25,14 @@ SHORTEST_PAUSE_S = 0.01
 class Instance:
     """A redis-server."""
 
-    def __init__(self, workspace, region, number, primary=None, shift=0):
+    def __init__(self, workspace, region, number, primary=None, shift=0, options=()):
         network = places.NETWORKS[region]
         self.region, self.host, self.port = region, f"{network}.1.{(number + shift) % HOSTS + 1}", FIRST_PORT + number
         name = f"redis-{self.host}-{self.port}"
         folder = os.path.join(workspace.folder, name)
         os.mkdir(folder)
         words = ["redis-server", "--dir", folder, "--port", self.port, "--bind", self.host, "--protected-mode", "no", "--save", "",
-                 "--appendonly", "no", "--repl-diskless-sync-delay", "0", "--replica-announce-ip", self.host]
+                 "--appendonly", "no", "--repl-diskless-sync-delay", "0", "--replica-announce-ip", self.host, *options]
         if primary:
             words += ["--replicaof", primary.host, primary.port]
         self.process = workspace.start(name, places.command(region, *map(str, words)))
@@ -128,8 +128,15 @@ class Scene:
         self.write_fleet(file)
         # Planned work is for users with a password.
         self.nodes[0].call("ACL", "SETUSER", "operator", "on", f">{SECRET}", "allkeys", "allchannels", "allcommands")
+        self.before_apply()
         self.cli(REGIONS[0], "apply", "--yes", file)
         self.cli(REGIONS[0], "changes", "resume")
+        self.wait_started()
+
+    def before_apply(self):
+        """Starts what else the fleet file needs."""
+
+    def wait_started(self):
         self.wait_ready(REGIONS[1])
 
     def start_groups(self):
@@ -151,9 +158,11 @@ class Scene:
             text.write("[regions]\n" + "".join(f'{region} = ["zone-{region}"]\n' for region in REGIONS))
             text.write(f"[defaults]\nquorum = 2\ndown-after-milliseconds = {self.down_after_ms}\n")
             text.write('failover-region = "same"\n')
-            for name, instances in self.groups.items():
-                addresses = ", ".join(f'"{instance.address()}"' for instance in instances)
-                text.write(f"[groups.{name}]\ninstances = [{addresses}]\n")
+            text.write(self.sections())
+
+    def sections(self):
+        lists = {name: ", ".join(f'"{instance.address()}"' for instance in instances) for name, instances in self.groups.items()}
+        return "".join(f"[groups.{name}]\ninstances = [{addresses}]\n" for name, addresses in lists.items())
 
     def nodes_in(self, region):
         return [node for node in self.nodes if node.region == region]

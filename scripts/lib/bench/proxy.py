@@ -1,0 +1,196 @@
+"""Measures what the clients of stock twemproxy notice when primaries change, with an agent that writes names. Three pools share the proxy."""
+
+import contextlib
+import datetime
+import os
+import select
+import shutil
+import signal
+import subprocess
+import time
+
+from processes import Workspace, wait_until
+from resp import Connection, section, try_call
+from scene import Cfgserver
+
+# Two hosts in one region, and one in another one. Each has an instance of every group.
+HOSTS = ["127.0.1.1", "127.0.2.1", "127.0.3.1"]
+POOLS, SERVERS, CLIENTS, ROUNDS = 3, 4, 500, 10
+DOWN_AFTER_MS, TIMEOUT_MS = 1_000, 400
+# Of the writers that are timed: one for each group.
+PAUSE_S, WATCHED_S = 0.004, 2
+DEMO_CLIENTS = os.path.join(os.path.dirname(__file__), "..", "demo-clients")
+
+
+class Group:
+    """Three instances on one port, and a client that writes one key of it through the proxy."""
+
+    def __init__(self, workspace, pool, server):
+        self.workspace, self.pool, self.server, self.name = workspace, pool, server, f"{pool}-{server}"
+        self.port, self.processes = workspace.port(), {}
+        self.writer = self.key = None
+        for host in HOSTS:
+            self.start(host, HOSTS[0])
+
+    def start(self, host, primary):
+        words = ["redis-server", "--port", self.port, "--bind", host, "--replica-announce-ip", host, "--save", "",
+                 "--dbfilename", f"{self.name}-{host}.rdb", "--repl-diskless-sync-delay", 0]
+        words += ["--replicaof", primary, self.port] if host != primary else []
+        self.processes[host] = self.workspace.start(f"{self.name}-{host}", list(map(str, words)))
+
+    def info(self, host):
+        return section(try_call(self.port, "INFO", "replication", host=host))
+
+    def is_whole(self):
+        return sum(self.info(host).get("master_link_status") == "up" for host in HOSTS) == len(HOSTS) - 1
+
+    def primary(self):
+        return next(host for host in HOSTS if self.info(host).get("role") == "master")
+
+    def connect(self, port):
+        self.writer = Connection(port)
+        keys = (f"timed-{number}" for number in range(1_000))
+        self.key = next(key for key in keys if self.writer.call("SET", key, 0) == "OK"
+                        and try_call(self.port, "EXISTS", key, host=HOSTS[0]) == 1)
+
+    def promoted_at(self):
+        """When an instance has become the primary last, by the logs."""
+        moments = [0]
+        for process in self.processes.values():
+            with open(process.log, encoding="utf-8") as log:
+                # A primary gets a new replication id when it is promoted, whoever has asked for that.
+                lines = [line.split() for line in log if ":M " in line and "Setting secondary replication ID" in line]
+            moments += [datetime.datetime.strptime(" ".join(words[1:5]), "%d %b %Y %H:%M:%S.%f").timestamp() for words in lines]
+        return max(moments)
+
+
+class Proxied:
+    """Three nodes, the groups, the proxy with a hosts file of its own, and its clients."""
+
+    def __init__(self, workspace):
+        self.workspace, self.pools = workspace, {f"pool{number}": workspace.port() for number in range(POOLS)}
+        self.groups = [Group(workspace, pool, f"s{number}") for pool in self.pools for number in range(SERVERS)]
+        self.nodes = [workspace.port() for _ in range(3)]
+        peers = ",".join(f"{number}=127.0.0.1:{port}" for number, port in enumerate(self.nodes, 1))
+        for number, port in enumerate(self.nodes, 1):
+            workspace.start(f"node-{number}", [Cfgserver.binary, "serve", "--node-id", str(number), "--listen", f"127.0.0.1:{port}",
+                                               "--data-dir", f"node-{number}", "--peers", peers])
+        self.wait_whole()
+        fleet = self.write("fleet.toml", self.fleet())
+        wait_until("the fleet file is applied", 60, lambda: self.cli("apply", fleet, "--yes").wait() == 0)
+        self.cli("changes", "resume").wait()
+        self.start_proxy()
+        for group in self.groups:
+            group.connect(self.pools[group.pool])
+        self.notes = self.write("clients.txt", "")
+        self.clients = workspace.start("clients", [DEMO_CLIENTS, ",".join(map(str, self.pools.values())), str(CLIENTS), self.notes])
+
+    def write(self, name, text):
+        path = os.path.join(self.workspace.folder, name)
+        with open(path, "w", encoding="ascii") as file:
+            file.write(text)
+        return path
+
+    def fleet(self):
+        text = "[zones]\n" + "".join(f'z{number} = "{host}/32"\n' for number, host in enumerate(HOSTS))
+        text += f'[regions]\nbj = ["z0", "z1"]\nnj = ["z2"]\n[defaults]\nquorum = 2\ndown-after-milliseconds = {DOWN_AFTER_MS}\n'
+        for pool in self.pools:
+            servers = (f'{{ name = "{group.server}", instances = {[f"{host}:{group.port}" for host in HOSTS]} }}'
+                       for group in self.groups if group.pool == pool)
+            text += f"[pools.{pool}]\nservers = [{', '.join(servers)}]\n"
+        return text
+
+    def start_proxy(self):
+        pools = (f"{pool}:\n  listen: 127.0.0.1:{port}\n  redis: true\n  timeout: {TIMEOUT_MS}\n" for pool, port in self.pools.items())
+        template, hosts = self.write("nutcracker.yml", "".join(pools)), self.write("hosts", "127.0.0.1 localhost\n")
+        run = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else []), "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"',
+               hosts, "nutcracker", "-c", "{file}", "-a", "127.0.0.1", "-s", str(self.workspace.port())]
+        config = self.write("agent.toml", f'nodes = {[f"127.0.0.1:{port}" for port in self.nodes]}\nstate-dir = "agent"\n[proxy]\n'
+                            f'kind = "nutcracker"\ntemplate = "{template}"\nnames = true\nhosts = "{hosts}"\nrun = {run}\n')
+        self.workspace.start("agent", [Cfgserver.binary, "agent", "--config", config], signal.SIGTERM)
+        wait_until("the proxy takes writes", 30, lambda: all(try_call(port, "SET", "k", 1) == "OK" for port in self.pools.values()))
+
+    def cli(self, *words):
+        with open(os.path.join(self.workspace.folder, "commands.log"), "ab") as log:
+            return subprocess.Popen([Cfgserver.binary, *words, "--node", f"127.0.0.1:{self.nodes[0]}"], stdout=log, stderr=log)
+
+    def command(self, *words):
+        """Runs a command of cfgserver while the writers are timed."""
+        return self.watch(lambda: self.cli(*words, "--yes"))
+
+    def wait_whole(self):
+        wait_until("all replicas are in sync", 60, lambda: all(group.is_whole() for group in self.groups))
+
+    def watch(self, act):
+        """Calls `act` while each group is written to, until the command that it returns has ended. Returns the longest gap of a writer
+        from the promotion on, the longest gap at all, and the errors at groups that have kept their primary."""
+        self.wait_whole()
+        time.sleep(WATCHED_S)
+        began = ended = time.time()
+        due, taken, errors = ({group: start() for group in self.groups} for start in (time.time, lambda: [began], int))
+        running = act()
+        while due.keys() != set(self.groups) or time.time() < ended + WATCHED_S:
+            ended = time.time() if isinstance(running, subprocess.Popen) and running.poll() is None else ended
+            for group in [group for group, at in due.items() if at <= time.time() < ended + WATCHED_S]:
+                group.writer.send("SET", group.key, 1)
+                del due[group]
+            ready = select.select([group.writer for group in self.groups], [], [], PAUSE_S / 4)[0]
+            for group in (group for group in self.groups if group.writer in ready):
+                is_taken = group.writer.receive() == ["OK"]
+                taken[group] += [time.time()] * is_taken
+                errors[group] += not is_taken
+                due[group] = time.time() + PAUSE_S
+        moved = {group: at for group in self.groups if (at := group.promoted_at()) > began}
+        if not moved or any(taken[group][-1] < at for group, at in moved.items()):
+            raise RuntimeError("no primary has moved, or the proxy has not followed")
+        gaps = [(after - max(before, at), after - before) for group, at in moved.items() for before, after in zip(taken[group], taken[group][1:])]
+        from_promotion, whole = (round(max(seconds) * 1_000) for seconds in zip(*gaps))
+        return {"gap from the promotion, ms": from_promotion, "whole gap, ms": whole,
+                "errors at other groups": sum(count for group, count in errors.items() if group not in moved)}
+
+    def lose(self, group, number):
+        """Sends a signal to the primary, and starts it again afterwards."""
+        host = group.primary()
+        found = self.watch(lambda: group.processes[host].signal(number))
+        group.processes[host].kill()
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(os.path.join(self.workspace.folder, f"{group.name}-{host}.rdb"))
+        group.start(host, group.primary())
+        return found
+
+    def closed(self):
+        """How many connections of clients were closed."""
+        self.clients.signal(signal.SIGUSR1)
+        wait_until("the clients report", 10, lambda: os.path.getsize(self.notes))
+        with open(self.notes, encoding="ascii") as notes:
+            return CLIENTS - int(notes.read().split()[0])
+
+
+def changes(scene, rounds):
+    """Yields names and figures. The end of a drain gives the first host all primaries back."""
+    for _ in range(rounds):
+        yield "drain of 12 primaries", scene.command("drain", HOSTS[0], "--for", "1h", "--full-copies", "--reason", "measured")
+        scene.cli("undrain", HOSTS[0]).wait()
+        wait_until("the primaries are back", 60, lambda: all(group.info(HOSTS[0]).get("role") == "master" for group in scene.groups))
+    for region in ["nj", "bj"] * -(-rounds // 2):
+        yield "switch of the region", scene.command("region", "switch", region)
+    for group in scene.groups[:rounds]:
+        yield "planned switch", scene.watch(lambda: try_call(scene.nodes[0], "SENTINEL", "FAILOVER", group.name, "COORDINATED"))
+        yield "primary killed", scene.lose(group, signal.SIGKILL)
+        yield "primary hangs", scene.lose(group, signal.SIGSTOP)
+
+
+def measure(planes, given, results):
+    if Cfgserver not in planes:
+        return
+    if not shutil.which("nutcracker"):
+        raise RuntimeError("nutcracker is not installed")
+    workspace, found = Workspace(), results[Cfgserver.name]
+    try:
+        scene = Proxied(workspace)
+        for name, figures in changes(scene, given.scaled(ROUNDS)):
+            for figure, value in figures.items():
+                found.setdefault(name, {}).setdefault(figure, []).append(value)
+        found["connections of clients closed"] = scene.closed()
+    finally:
+        workspace.close(keep_folder=bool(os.environ.get("CFGSERVER_BENCH_KEEP")))
