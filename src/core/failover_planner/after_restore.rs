@@ -180,9 +180,9 @@ mod tests {
     use crate::core::detection::Tally;
     use crate::core::failover_planner::safety::identity::Elsewhere;
     use crate::core::failover_planner::testing::scene;
-    use crate::core::failover_planner::{Memory, Scene};
+    use crate::core::failover_planner::{self, Action, Memory, Scene, safety::brake};
     use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
-    use crate::core::model::{Group, Instant, RunId, Sighting, Verdict};
+    use crate::core::model::{Group, Instant, RunId, Sighting, Switch, Timestamp, Verdict};
 
     const NOW: Instant = Instant(1_000_000);
     const KEEPER: &str = "10.0.0.9:6390";
@@ -206,6 +206,12 @@ mod tests {
 
     /// What is committed about a group from a backup, by INFO of its members.
     fn planned(group: &Group, seen: &[Facts]) -> Option<Command> {
+        planned_by(group, seen, |scene| {
+            plan(&mut PlanBuilder::new(scene, &Memory::new(NOW), NOW))
+        })
+    }
+
+    fn planned_by(group: &Group, seen: &[Facts], plan: fn(&Scene<'_>) -> Option<Command>) -> Option<Command> {
         let seen = ADDRESSES.into_iter().zip(seen).map(|(address, facts)| {
             let verdict = if address == group.primary {
                 Verdict::Down { since: NOW }
@@ -232,7 +238,7 @@ mod tests {
             elsewhere: &Restored,
             ..scene()
         };
-        plan(&mut PlanBuilder::new(&scene, &Memory::new(NOW), NOW))
+        plan(&scene)
     }
 
     fn restarted(copy: &mut Facts, master: &mut Facts, had: u64) {
@@ -279,6 +285,49 @@ mod tests {
         assert!(!adopted(|copy, _| copy.role = Role::Primary));
         assert!(!adopted(|_, master| master.role = Role::Replica));
         assert!(!adopted(|_, master| master.run_id = RunId::new("restarted")));
+    }
+
+    /// The backup had several automatic switches of the last hour. The group had no primary for as long as the brake held.
+    #[test]
+    fn the_brake_on_flapping_does_not_hold_an_adoption_back() {
+        let mut group = group();
+        let never_in_sync = Member {
+            synced: false,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[1], never_in_sync);
+        group.switches.extend((1..=3).map(|epoch| Switch {
+            revision: epoch,
+            from: ADDRESSES[1],
+            from_host: None,
+            to: ADDRESSES[0],
+            epoch,
+            at: Timestamp::default(),
+            automatic: true,
+            fork: None,
+            from_run_id: None,
+        }));
+        assert!(brake::held_until(&group, Timestamp::default()).is_some());
+        let proposed = |run_id| {
+            let seen = [facts("a", Role::Replica), facts(run_id, Role::Primary)];
+            planned_by(&group, &seen, |scene| {
+                let actions = failover_planner::plan(scene, &Memory::new(NOW), NOW).actions;
+                actions.into_iter().find_map(|action| match action {
+                    Action::Propose(command) => Some(command),
+                    _ => None,
+                })
+            })
+        };
+        let adopted = proposed("b");
+        assert!(
+            matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
+            "{adopted:?}"
+        );
+        let restarted = proposed("restarted");
+        assert!(
+            matches!(&restarted, Some(Command::Learn { members, .. }) if members.contains_key(&ADDRESSES[1])),
+            "{restarted:?}"
+        );
     }
 
     /// The primary since the last switch had never saved its data. All others copied the keeper of its region, which knew the group

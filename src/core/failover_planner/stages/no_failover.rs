@@ -11,7 +11,7 @@ use crate::core::failover_planner::{
     Action, Order, after_restore, bridges, host_names, keepers, leader_handover, maintenance, proven, record_members,
     reinstate, repair, same_process,
 };
-use crate::core::model::{Address, Age, FailoverKind, Fault, Instant, LeftAlone, RunId};
+use crate::core::model::{Address, Age, FailoverKind, Fault, Instant, LeftAlone, Role, RunId};
 use crate::core::state::Command;
 
 /// How long the selection waits for fresh INFO of the replicas.
@@ -136,7 +136,10 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         return open(builder, FailoverKind::Automatic, candidate, run_id);
     }
     if let Some(held_ms) = held_ms(builder).filter(|_| !builder.scene.is_taken_over()) {
-        announce_outage(builder, &Selection::default());
+        find_present_primary(builder);
+        if !builder.proposes() {
+            announce_outage(builder, &Selection::default());
+        }
         builder.wake_by(builder.now.plus(held_ms));
         return;
     }
@@ -168,6 +171,20 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         leader_handover::Handover::Node(node) => builder.act(Action::HandOver(node)),
         leader_handover::Handover::NotBefore(at) => builder.wake_by(at),
         leader_handover::Handover::None => {}
+    }
+}
+
+/// The brake holds back promotions. A recorded primary that is a replica may follow a master that clients should have now, and that may
+/// have to go on record as another process first.
+fn find_present_primary(builder: &mut PlanBuilder<'_>) {
+    let primary = builder.group.primary;
+    let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
+    if facts.is_none_or(|(facts, _)| facts.role != Role::Replica) {
+        return;
+    }
+    match after_restore::plan(builder) {
+        Some(command) => builder.propose(command),
+        None => record_members::plan(builder, record_members::Emptiness::Suspicious),
     }
 }
 
