@@ -12,6 +12,8 @@ const RECENT_BYTES: u64 = 256 << 10;
 const RECENT_PARTS_MAX: usize = 64;
 /// So much may wait for the disk. Of a disk that is slower or full, nothing is kept.
 const UNSAVED_BYTES_MAX: u64 = 64 << 20;
+/// With so much, the stream waits for the disk.
+const UNSAVED_BYTES_MANY: u64 = 56 << 20;
 
 /// What a keeper has of a history.
 #[derive(Debug, Default)]
@@ -112,6 +114,11 @@ impl History {
             self.is_overrun = true;
         }
         self.release();
+    }
+
+    /// Whether little more can be received before the disk has taken some.
+    pub(super) fn is_nearly_overrun(&self) -> bool {
+        self.extent.next - self.unsaved > UNSAVED_BYTES_MANY
     }
 
     /// Whether the disk was too slow since this was asked last.

@@ -28,6 +28,9 @@ const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(3);
 const SILENCE: Duration = Duration::from_secs(12);
 /// An instance whose host is gone receives nothing.
 const UNRECEIVED: Duration = Duration::from_secs(5);
+/// For a disk that is slower, the stream does not wait.
+const DISK_LIMIT: Duration = Duration::from_secs(3);
+const DISK_LOOK_EVERY: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// Another history begins only after all instances were asked so often: one of them may not have followed the new primary yet.
@@ -252,12 +255,17 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
             bytes = link.next() => {
                 let bytes = bytes?;
                 silent = Duration::ZERO;
-                let asked = kept.change(|history| {
+                let (asked, is_ahead) = kept.change(|history| {
+                    let has_waited = history.is_nearly_overrun();
                     history.append(bytes);
-                    (is_primary && history.ends_with(GETACK)).then(|| history.extent().next)
+                    let asked = (is_primary && history.ends_with(GETACK)).then(|| history.extent().next);
+                    (asked, !has_waited && history.is_nearly_overrun())
                 });
                 if let Some(next) = asked {
                     kept.acknowledged.asked.send_replace(next);
+                }
+                if is_ahead {
+                    wait_for_disk(kept).await;
                 }
                 if !kept.acknowledged.is_stopping() {
                     continue;
@@ -266,6 +274,16 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
         }
         link.acknowledge(arrived(kept, is_primary)).await?;
     }
+}
+
+/// A burst, or a large value, would cost the whole history. The instance keeps what is not read meanwhile.
+async fn wait_for_disk(kept: &Kept) {
+    let saved = async {
+        while kept.history().is_nearly_overrun() {
+            tokio::time::sleep(DISK_LOOK_EVERY).await;
+        }
+    };
+    _ = tokio::time::timeout(DISK_LIMIT, saved).await;
 }
 
 /// The byte before which everything has arrived, as the instance is to count it.
