@@ -140,7 +140,7 @@ pub struct Pacer {
     changes: Option<(Instant, Instant)>,
     /// Until when changes wait for switches that have begun, and for how long at most.
     expected: Option<(Instant, u64)>,
-    /// The changes cost no restart: nothing speaks against applying them at once.
+    /// The changes cost no restart: they wait for no switch, and for no pause.
     is_free: bool,
     refused_at: Option<Instant>,
     applied_at: Option<Instant>,
@@ -222,10 +222,11 @@ impl Pacer {
     /// When to apply the changes; `None` without changes.
     pub fn due(&self) -> Option<Instant> {
         let (first, last) = self.changes?;
-        if self.is_free && self.refusals == 0 {
-            return Some(last);
-        }
         let quiet = last.plus(self.pace.debounce_ms);
+        if self.is_free && self.refusals == 0 {
+            // The names lead to the new primaries already. Writing and checking the file would hold up those of the next switch.
+            return Some(quiet.min(first.plus(self.pace.debounce_max_ms)));
+        }
         let (switched, max_ms) = self.expected.unwrap_or((quiet, self.pace.debounce_max_ms));
         let debounced = quiet.max(switched).min(first.plus(max_ms));
         let pause_ms = self.restart_pause_ms();
