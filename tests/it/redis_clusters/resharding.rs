@@ -25,9 +25,13 @@ pub(super) fn uneven(lab: &Lab, program: &Path, options: &[&str]) -> (Shards, us
 /// All keys are about equally large, apart from the few of the writers.
 #[track_caller]
 pub(super) fn assert_even(shards: &Shards) {
-    let keys = shards.keys();
-    let (least, most) = (keys.iter().min().unwrap(), keys.iter().max().unwrap());
-    assert!(most * 100 <= least * 112, "{keys:?}");
+    assert_close(&shards.keys());
+}
+
+#[track_caller]
+pub(super) fn assert_close(sizes: &[usize]) {
+    let (least, most) = (sizes.iter().min().unwrap(), sizes.iter().max().unwrap());
+    assert!(most * 100 <= least * 112, "{sizes:?}");
 }
 
 fn begin(node: &Node) {

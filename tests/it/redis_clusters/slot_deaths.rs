@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::resharding::{LISTS, RESHARD, assert_even, two_large_slots, wait_for_keys};
+use super::resharding::{LISTS, RESHARD, assert_close, two_large_slots, wait_for_keys};
 use super::{NAME, Shards, Writers, expect, manage, run, status, wait_well, watcher, with_each_release};
 use crate::world::{Cluster, FAILOVER, Lab, Node, is_long_run, number_from_environment, wait_until};
 
@@ -85,6 +85,10 @@ fn changes_go_on_after_a_death_in_each() {
             shards.wait_closed(keys);
         }
         assert_eq!(writers.lost(), 0);
-        assert_even(&shards);
+        // The lists of the writers have outgrown the other keys by now.
+        let script = "local sum = 0 for _, key in ipairs(redis.call('KEYS', '*')) do \
+                      sum = sum + redis.call('MEMORY', 'USAGE', key) end return sum";
+        let bytes = Vec::from_iter(shards.owners().map(|server| server.number(&["EVAL", script, "0"])));
+        assert_close(&bytes);
     });
 }

@@ -55,6 +55,8 @@ impl Writers {
                 addresses: shards.servers.iter().map(|server| server.address).collect(),
                 password: shards.servers[0].password.clone(),
                 clients: BTreeMap::new(),
+                last: BTreeMap::new(),
+                unsure: BTreeSet::new(),
                 shared: shared.clone(),
             };
             keys.iter().for_each(|key| _ = writer.call(&["RPUSH", key, "0"]));
@@ -73,7 +75,8 @@ impl Writers {
         Duration::from_micros(self.shared.longest_us.swap(0, Ordering::Relaxed))
     }
 
-    /// Ends the writing; returns how many acknowledged writes the Redis Cluster does not have.
+    /// Ends the writing; returns how many acknowledged writes the Redis Cluster does not have, but for the last one of a
+    /// node that died.
     pub(super) fn lost(mut self) -> usize {
         self.shared.ends.store(true, Ordering::Relaxed);
         self.threads.drain(..).map(|thread| thread.join().unwrap()).sum()
@@ -91,6 +94,10 @@ struct Writer {
     addresses: Vec<SocketAddr>,
     password: String,
     clients: BTreeMap<SocketAddr, Client>,
+    /// The last write that each node has acknowledged.
+    last: BTreeMap<SocketAddr, usize>,
+    /// Those of nodes that have died. Redis may reply before it writes to its replica, but does both before it reads on.
+    unsure: BTreeSet<usize>,
     shared: Arc<Shared>,
 }
 
@@ -101,6 +108,7 @@ impl Writer {
             let began = now();
             written += 1;
             self.call(&["RPUSH", &keys[written % keys.len()], &written.to_string()]);
+            self.last.insert(self.addresses[0], written);
             let took_us = u64::try_from((now() - began).as_micros()).unwrap();
             self.shared.longest_us.fetch_max(took_us, Ordering::Relaxed);
             std::thread::sleep(PAUSE);
@@ -109,9 +117,14 @@ impl Writer {
             let list = self.call(&["LRANGE", key, "0", "-1"]);
             let found: BTreeSet<usize> = list.items().iter().map(|item| item.text().parse().unwrap()).collect();
             let wanted = (0..=written).filter(|number| *number == 0 || number % keys.len() == place);
-            wanted.filter(|number| !found.contains(number)).count()
+            Vec::from_iter(wanted.filter(|number| !found.contains(number)))
         });
-        lost.sum()
+        let lost = Vec::from_iter(lost.flatten());
+        let (unsure, lost): (Vec<_>, Vec<_>) = lost.into_iter().partition(|number| self.unsure.contains(number));
+        if !unsure.is_empty() {
+            println!("{unsure:?} of {written} writes were the last ones of a node that died, and are lost");
+        }
+        lost.len()
     }
 
     /// Repeats a command until it is acknowledged.
@@ -131,7 +144,11 @@ impl Writer {
     fn follow(&mut self, words: &[&str]) -> Option<Value> {
         let mut asks = false;
         for _ in 0..REDIRECTIONS_MAX {
-            let error = match self.try_call(words, asks).ok()? {
+            let Ok(reply) = self.try_call(words, asks) else {
+                self.unsure.extend(self.last.remove(&self.addresses[0]));
+                return None;
+            };
+            let error = match reply {
                 Value::Error(error) => error,
                 reply => return Some(reply),
             };
