@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::moment::{ms, within};
 use crate::operate::checks::settle;
 use crate::operate::clients::look;
+use crate::operate::operator;
 use crate::operate::run::Run;
 
 /// A full disk that is shown later is no help to an operator.
@@ -58,8 +59,11 @@ pub(super) fn fill(run: &mut Run) {
     let what = format!("keeper {address}");
     let reported = |run: &Run| {
         within(REPORTED, || {
-            let status = run.fleet.command(&["status"]).output;
-            status.lines().find(|line| line.contains(&what)).map(str::to_owned)
+            // Only the leader hears keepers, and it may be on either side of a cut.
+            run.fleet.nodes.iter().find_map(|node| {
+                let status = operator::command(&[node], &["status"]).output;
+                status.lines().find(|line| line.contains(&what)).map(str::to_owned)
+            })
         })
     };
     // While no node assigns groups to it, it has nothing to write.
