@@ -1,7 +1,7 @@
 //! The commands that do not fit joined pools: their callers rely on being the only writer.
 
 use super::units::Item;
-use crate::core::writes::Reach;
+use crate::core::writes::{Reach, WORDS_MAX};
 
 /// A command with more keys than this is copied key by key after each conflict.
 const LINKED_KEYS_MAX: usize = 16;
@@ -22,6 +22,12 @@ pub fn unfit(item: &Item) -> Option<String> {
     let has_nx = || write.words.iter().skip(3).any(|word| word.eq_ignore_ascii_case(b"NX"));
     let name = || String::from_utf8_lossy(&write.words[0]).to_uppercase();
     Some(match write.reach {
+        _ if write.words.len() > WORDS_MAX && write.pieces().is_none() => {
+            format!(
+                "{} with more than {WORDS_MAX} words: only the region that decides keeps it",
+                name()
+            )
+        }
         _ if write.is("SET") && has_nx() => "SET NX: it succeeds in both regions".to_owned(),
         _ if ["SETNX", "MSETNX", "HSETNX"].iter().any(|name| write.is(name)) => {
             format!("{}: it succeeds in both regions", name())
@@ -48,12 +54,14 @@ mod tests {
             let write = Write::of(command.split(' ').map(|word| word.to_owned().into()).collect());
             unfit(&Item::Write(write.unwrap())).map(|why| why.split(':').next().unwrap().to_owned())
         };
-        assert_eq!(why("set lock 1 nx PXAT 5").unwrap(), "SET NX");
+        assert_eq!(why("set lock 1 nx").unwrap(), "SET NX");
         assert_eq!(why("lpop queue").unwrap(), "LPOP");
         assert_eq!(
             why(&format!("SUNIONSTORE to{}", " a".repeat(16))).unwrap(),
             "SUNIONSTORE with many keys"
         );
+        let long = format!("MSETNX{}", " k v".repeat(WORDS_MAX));
+        assert_eq!(why(&long).unwrap(), "MSETNX with more than 7000 words");
         for fits in ["SET k NX", "RPUSH k a", "RENAME a b", "INCR k"] {
             assert_eq!(why(fits), None, "{fits}");
         }

@@ -29,8 +29,8 @@ enum Keys {
     CountedPairs,
     /// Those behind the number of keys, which is the second argument.
     Counted,
-    /// The one behind this word.
-    Behind(&'static str),
+    /// The one behind the last `STORE` or `STOREDIST`.
+    Stored,
 }
 
 /// The commands whose only changed key is not the first argument.
@@ -48,8 +48,8 @@ const EXCEPTIONS: [(&str, Keys); 30] = [
     ("FLUSHALL", Keys::None),
     ("FLUSHDB", Keys::None),
     ("FUNCTION", Keys::None),
-    ("GEORADIUS", Keys::Behind("STORE")),
-    ("GEORADIUSBYMEMBER", Keys::Behind("STORE")),
+    ("GEORADIUS", Keys::Stored),
+    ("GEORADIUSBYMEMBER", Keys::Stored),
     ("JSON.MSET", Keys::Every(3)),
     ("LMOVE", Keys::FirstTwo),
     ("MODULE", Keys::None),
@@ -61,7 +61,7 @@ const EXCEPTIONS: [(&str, Keys); 30] = [
     ("RPOPLPUSH", Keys::FirstTwo),
     ("SCRIPT", Keys::None),
     ("SMOVE", Keys::FirstTwo),
-    ("SORT", Keys::Behind("STORE")),
+    ("SORT", Keys::Stored),
     ("SWAPDB", Keys::None),
     ("UNLINK", Keys::Every(1)),
     ("XGROUP", Keys::At(2)),
@@ -102,8 +102,11 @@ impl Keys {
             Self::Every(step) => from(1).step_by(step).collect(),
             Self::CountedPairs => from(2).step_by(2).take(number(1)).collect(),
             Self::Counted => from(3).take(number(2)).collect(),
-            Self::Behind(word) => {
-                let place = words.iter().rposition(|one| one.eq_ignore_ascii_case(word.as_bytes()));
+            Self::Stored => {
+                let is_option =
+                    |word: &Bytes| word.eq_ignore_ascii_case(b"STORE") || word.eq_ignore_ascii_case(b"STOREDIST");
+                // The last word is no option, whatever the key is called.
+                let place = words[..words.len() - 1].iter().rposition(is_option);
                 place.map_or_else(Vec::new, |place| from(place + 1).take(1).collect())
             }
         }
@@ -143,6 +146,8 @@ mod tests {
             ("SUNIONSTORE to a b", "writes to"),
             ("BITOP AND to a b", "writes to"),
             ("SORT a LIMIT 0 5 STORE to", "writes to"),
+            ("SORT a STORE store", "writes store"),
+            ("GEORADIUS a 1 2 3 km STOREDIST to", "writes to"),
             ("EVAL text 2 a b 1", "writes a b"),
             ("XGROUP CREATE stream group 0", "writes stream"),
             ("FLUSHALL", "writes "),

@@ -85,8 +85,10 @@ enum Form {
     Keys(usize),
     /// Members behind the key: one in `step` words, at this place among them.
     Members(Kind, Way, usize, usize),
-    /// Elements behind the key.
-    Elements,
+    /// Elements, from this place on.
+    Elements(usize),
+    /// `HSETEX`
+    Fields,
     Counter,
     /// A number for the member at this place is added.
     MemberCounter(Kind, usize),
@@ -122,7 +124,9 @@ fn form(name: &[u8]) -> Option<Form> {
         b"SREM" => Form::Members(Kind::Set, Way::Edits, 1, 0),
         b"ZADD" => Form::Members(Kind::SortedSet, Way::Replaces, 2, 1),
         b"ZREM" => Form::Members(Kind::SortedSet, Way::Edits, 1, 0),
-        b"RPUSH" | b"LPUSH" | b"RPUSHX" | b"LPUSHX" | b"PFADD" => Form::Elements,
+        b"RPUSH" | b"LPUSH" | b"RPUSHX" | b"LPUSHX" | b"PFADD" | b"XDEL" => Form::Elements(2),
+        b"XACK" => Form::Elements(3),
+        b"HSETEX" => Form::Fields,
         b"PEXPIREAT" | b"PERSIST" => Form::Time,
         b"RESTORE" => Form::Restore,
         b"SUNIONSTORE" | b"SINTERSTORE" | b"SDIFFSTORE" | b"PFMERGE" => Form::Store(2),
@@ -131,7 +135,7 @@ fn form(name: &[u8]) -> Option<Form> {
         b"COPY" | b"GEORADIUS" | b"GEORADIUSBYMEMBER" => Form::Source(1),
         b"ZRANGESTORE" | b"GEOSEARCHSTORE" => Form::Source(2),
         // A member or a second key whose time has passed is removed without a trace.
-        b"SORT" | b"HPEXPIREAT" | b"HSETEX" | b"MSETEX" => Form::Unknown,
+        b"SORT" | b"HPEXPIREAT" | b"MSETEX" => Form::Unknown,
         _ => return None,
     })
 }
@@ -196,10 +200,14 @@ impl Write {
                     .extend(keys.map(|key| touch(key, Part::Whole, Way::Replaces)));
                 return Some(());
             }
+            // The options of `ZADD` stand where its first score would.
+            Form::Members(.., step, 1) if is_zadd_option(words.get(2)?) => {
+                let first = 2 + words[2..].iter().position(|word| !is_zadd_option(word))?;
+                self.repeated = Some(Repeated { first, step });
+                (Part::Whole, Way::Changes)
+            }
             Form::Members(kind, way, step, place) => {
-                // The options of `ZADD` stand where its first score would.
-                let has_option = place > 0 && is_zadd_option(words.get(2)?);
-                if has_option || words.len() < 3 || (words.len() - 2) % step != 0 {
+                if words.len() < 3 || (words.len() - 2) % step != 0 {
                     return None;
                 }
                 self.repeated = Some(Repeated { first: 2, step });
@@ -208,8 +216,12 @@ impl Write {
                     .extend(members.map(|member| touch(key, Part::Member(kind, member.clone()), way)));
                 return Some(());
             }
-            Form::Elements => {
-                self.repeated = Some(Repeated { first: 2, step: 1 });
+            // So Redis 8 replicates `HINCRBYFLOAT`.
+            Form::Fields if words.len() == 7 && words[2] == "KEEPTTL" && words[3] == "FIELDS" => {
+                (Part::Member(Kind::Hash, words[5].clone()), Way::Replaces)
+            }
+            Form::Elements(first) => {
+                self.repeated = Some(Repeated { first, step: 1 });
                 (Part::Whole, Way::Changes)
             }
             Form::Counter => (value, Way::Adds),
@@ -244,7 +256,7 @@ impl Write {
             Form::Store(from) => return self.read_sources(from..words.len()),
             Form::CountedStore => return self.read_sources(3..number::<usize>(words.get(2)?)?.checked_add(3)?),
             Form::Source(place) => return self.read_sources(place..place + 1),
-            Form::Unknown => {
+            Form::Unknown | Form::Fields => {
                 self.reach = Reach::Unknown;
                 return None;
             }
@@ -352,6 +364,8 @@ mod tests {
             ("ZINCRBY k 2 m", "Adds k.m"),
             ("ZINCRBY k 0.1 m", "Changes k.m"),
             ("HSET k a 1 b 2", "Replaces k.a, Replaces k.b"),
+            ("HSETEX k KEEPTTL FIELDS 1 a 1.5", "Replaces k.a"),
+            ("HSETEX k PXAT 5 FIELDS 1 a 1", "Changes k, Unknown"),
             ("HDEL k a b", "Edits k.a, Edits k.b"),
             ("SADD k a", "Adds k.a"),
             ("ZADD k -inf a 2 b", "Replaces k.a, Replaces k.b"),
@@ -392,6 +406,18 @@ mod tests {
         let pieces = write(&format!("HSET k{pairs}")).unwrap().pieces().unwrap();
         assert_eq!(Vec::from_iter(pieces.iter().map(Vec::len)), [WORDS_MAX, WORDS_MAX, 6]);
         assert!(pieces.iter().all(|piece| piece[..4] == ["HSET", "k", "m", "v"]));
+        for first in ["ZADD k GT CH", "XACK k group"] {
+            let pieces = write(&format!("{first}{}", " 1 m".repeat(WORDS_MAX)))
+                .unwrap()
+                .pieces()
+                .unwrap();
+            assert!(
+                pieces.len() == 3
+                    && pieces
+                        .iter()
+                        .all(|piece| piece.join(&b' ').starts_with(first.as_bytes()))
+            );
+        }
         assert_eq!(write(&format!("XADD k 1-1{pairs}")).unwrap().pieces(), None);
     }
 }

@@ -314,5 +314,5 @@ fn show_check(check: &CheckReport) -> String {
             "! {groups} not read, such as {first}: a keeper must run in the region of the primary."
         );
     }
-    text
+    text + "Redis does not show which writes were locks with a time to live (SET NX PX), or SPOP.\n"
 }

@@ -102,6 +102,13 @@ impl Redis {
         self.restart();
     }
 
+    /// Ends it, and starts another release without its data.
+    pub(crate) fn upgrade(&mut self, program: &Path) {
+        self.kill();
+        self.program = program.to_owned();
+        self.restart_empty();
+    }
+
     /// `kill -9`.
     #[track_caller]
     pub(crate) fn kill(&mut self) {

@@ -1,6 +1,7 @@
 #!lua flags=no-writes
 -- Returns 16 characters for each key, or none if it is absent. Equal values have different dumps if they were filled in another order.
 -- ARGV: the most elements and bytes of a key whose members are read, and the keys. Of a larger key only the size counts.
+-- The digest of a HyperLogLog, or of a value of a module, says nothing of the value, and begins with '?'.
 local call, sha = redis.call, redis.sha1hex
 local counts = { hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD', stream = 'XLEN', string = 'STRLEN' }
 local elements_max, bytes_max = tonumber(ARGV[1]), tonumber(ARGV[2])
@@ -18,13 +19,15 @@ end
 -- The instance serves nobody meanwhile: after so many members, or their worth in bytes, the other keys are left out.
 local room = 5000
 
+local OPAQUE = {}
+
 local function content(key, kind)
   local size = counts[kind] and call(counts[kind], key) or 0
   room = room - (kind == 'string' and size / 500 or size)
   if kind == 'string' then
     local text = size <= bytes_max and call('GET', key)
     -- A HyperLogLog has a cache of its count, and two encodings.
-    return text and string.sub(text, 1, 4) == 'HYLL' and 'HYLL' or text or size
+    return text and string.sub(text, 1, 4) == 'HYLL' and OPAQUE or text or size
   elseif size > elements_max or call('MEMORY', 'USAGE', key) > 8 * bytes_max then
     return size
   elseif kind == 'hash' then
@@ -41,7 +44,7 @@ local function content(key, kind)
   elseif kind == 'stream' then
     return cmsgpack.pack(call('XRANGE', key, '-', '+'))
   end
-  return ''
+  return OPAQUE
 end
 
 local digests = {}
@@ -49,7 +52,8 @@ for at = 3, #ARGV do
   local key = ARGV[at]
   local kind = call('TYPE', key).ok
   local time = string.format(' %.0f ', call('PEXPIRETIME', key))
-  digests[at - 2] = kind == 'none' and '' or string.sub(sha(kind .. time .. content(key, kind)), 1, 16)
+  local value = kind ~= 'none' and content(key, kind)
+  digests[at - 2] = value and string.sub(value == OPAQUE and '?' .. sha(kind .. time) or sha(kind .. time .. value), 1, 16) or ''
   if room <= 0 then break end
 end
 return digests

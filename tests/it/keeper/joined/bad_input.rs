@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use super::regions::{BJ, NJ, Regions};
-use crate::world::{FAILOVER, Lab, holds_for, is_long_run, wait_until};
+use super::writers::Writers;
+use crate::world::{FAILOVER, Lab, holds_for, is_long_run, number_from_environment, release, wait_until};
 
 fn joined(lab: &Lab) -> Regions {
     Regions::joined(lab, Path::new("redis-server"), 1)
@@ -53,40 +54,79 @@ fn long_commands_big_values_and_long_transactions_cross() {
     let Some(lab) = Lab::open() else { return };
     let regions = joined(&lab);
     let (mib, increments) = if is_long_run() { (20, 100_000) } else { (2, 5_000) };
+    let mib = number_from_environment("CFGSERVER_VALUE_MIB", mib);
     let numbers = Vec::from_iter((0..10_000).map(|number| number.to_string()));
     let numbers = Vec::from_iter(numbers.iter().map(String::as_str));
     for (side, name) in [(BJ, "bj"), (NJ, "nj")] {
+        regions.call(side, &["CONFIG", "SET", "client-output-buffer-limit", "replica 0 0 0"]);
         for command in ["SADD", "RPUSH", "HSET", "ZADD", "PFADD"] {
             regions.call(side, &[&[command, &format!("{command} {name}")][..], &numbers].concat());
         }
+        regions.call(
+            side,
+            &[&["ZADD", &format!("best {name}"), "GT", "CH"][..], &numbers].concat(),
+        );
         regions.call(side, &["SET", name, &"x".repeat(mib << 20)]);
         let script = "for number = 1, ARGV[1] do redis.call('INCR', 'sum') end";
         regions.call(side, &["EVAL", script, "0", &increments.to_string()]);
         regions.call(side, &["XADD", "stream", "*", "from", name]);
     }
-    assert_eq!(regions.wait_equal(), 14);
-    assert_eq!(regions.get(NJ, "sum"), (2 * increments).to_string());
+    // A comparison blocks both primaries for as long as the values are large.
+    wait_until("the sums have crossed", 3 * FAILOVER, || {
+        [BJ, NJ].map(|side| regions.get(side, "sum")) == [(); 2].map(|()| (2 * increments).to_string())
+    });
+    assert_eq!(regions.wait_equal(), 16);
 }
 
 #[test]
 fn a_big_key_that_differs_is_named_and_copied_on_request() {
     let Some(lab) = Lab::open() else { return };
     let mut regions = joined(&lab);
-    regions.call(BJ, &[&["RPUSH", "feed"][..], &["entry"].repeat(10_000)].concat());
-    regions.wait_equal();
+    let fields = number_from_environment("CFGSERVER_HASH_FIELDS", 10_001);
+    let script = "for number = ARGV[1], math.min(ARGV[1] + 9999, ARGV[2]) do redis.call('HSET', 'feed', number, 0) end";
+    for first in (1..=fields).step_by(10_000) {
+        regions.call(BJ, &["EVAL", script, "0", &first.to_string(), &fields.to_string()]);
+    }
+    regions.wait_running();
     regions.cut();
-    regions.call(BJ, &["RPUSH", "feed", "bj"]);
-    regions.call(NJ, &["RPUSH", "feed", "nj"]);
+    regions.call(BJ, &["HSETNX", "feed", "first", "bj"]);
+    regions.call(NJ, &["HSETNX", "feed", "first", "nj"]);
     regions.mend();
     wait_until("it is named", FAILOVER, || {
         regions.run(&["joined", "carts"]).1.contains("feed") && regions.row()["held"] == 1
     });
+    let writers = Writers::start(&regions, &[BJ, NJ]);
     regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
-    regions.wait_equal();
-    assert_eq!(
-        regions.call(NJ, &["LLEN", "feed"]),
-        crate::world::Value::Integer(10_002)
-    );
+    writers.stop();
+    wait_until("all is settled", FAILOVER, || regions.row()["unsettled"] == 0);
+    assert_eq!(regions.call(NJ, &["HGET", "feed", "first"]).text(), "bj");
+    assert_eq!(regions.call(NJ, &["HLEN", "feed"]), regions.call(BJ, &["HLEN", "feed"]));
+}
+
+/// Redis 8 replicates `HINCRBYFLOAT` as a command that Redis 7 does not have.
+#[test]
+fn writes_cross_while_one_region_is_upgraded() {
+    let Some((lab, newer)) = Lab::open().zip(release("8")) else {
+        return;
+    };
+    let mut regions = Regions::joined(&lab, Path::new("redis-server"), 2);
+    regions.wait_running();
+    regions.instances[NJ][1].upgrade(&newer);
+    wait_until("the upgraded replica is in sync", FAILOVER, || {
+        regions.instances[NJ][1].follows(regions.primary(NJ).port)
+    });
+    wait_until("the upgraded replica takes over", FAILOVER, || {
+        !regions.node.call(&["SENTINEL", "FAILOVER", "carts-nj-s1"]).is_error()
+    });
+    regions.wait_for_failover(NJ);
+    regions.call(NJ, &["HINCRBYFLOAT", "prices", "tea", "1.5"]);
+    for (side, letter) in [(BJ, "b"), (NJ, "n")] {
+        regions.call(side, &["APPEND", "both", letter]);
+    }
+    assert_eq!(regions.wait_equal(), 2);
+    assert_eq!(regions.call(BJ, &["HGET", "prices", "tea"]).text(), "1.5");
+    regions.call(NJ, &["HEXPIRE", "prices", "100", "FIELDS", "1", "tea"]);
+    wait_status(&regions, "does not know: HPEXPIREAT");
 }
 
 #[test]

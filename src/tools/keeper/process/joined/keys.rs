@@ -31,6 +31,8 @@ const FIRST_REST_MS: Age = 10_000;
 const SUSPECTS_MAX: usize = 1_000;
 /// Longer than any write takes while the relay keeps up.
 const SETTLE: Duration = Duration::from_millis(1_200);
+/// How a digest begins that says nothing of the value.
+const OPAQUE: &[u8] = b"?";
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 pub(super) struct Keys<'a> {
@@ -80,7 +82,14 @@ impl Keys<'_> {
     }
 
     async fn connect(&self) -> Result<Both, Halt> {
-        let connect = |side| Primary::connect(self.session.pair, side, &self.session.keeper.config.tls);
+        let connect = async |side| {
+            let mut primary = Primary::connect(self.session.pair, side, &self.session.keeper.config.tls).await?;
+            // A key that is compared would count as used, and others be evicted in its place. Redis 7.0 refuses this.
+            let requests = [request(["CLIENT", "NO-TOUCH", "ON"])];
+            let replies = primary.link.call(&requests, LONG_LIMIT).await;
+            replies.map_err(Halt::of(primary.address))?;
+            Ok::<_, Halt>(primary)
+        };
         Ok(tokio::try_join!(connect(self.place), connect(1 - self.place))?.into())
     }
 
@@ -105,17 +114,21 @@ impl Keys<'_> {
         lock(&self.shared.relay).end_of_keys();
         self.shared.has_news.notify_one();
         self.until(|relay| relay.filling() == Filling::No).await;
+        let big_left_out = lock(&self.shared.relay).big_count();
         let (pair, ms) = (self.session.pair, self.session.keeper.clock.now().since(began_at));
-        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, ms, "all keys are copied");
+        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, big_left_out, ms, "all keys are copied");
         Ok(())
     }
 
     /// Saves the follower's values that copies will replace.
     async fn save_differing(&self, both: &mut Both, keys: &[Bytes], is_for_absent: bool) -> Result<(), Halt> {
         for keys in keys.chunks(HURRIED_KEYS) {
-            let is_replaced = |[own, others]: [&Bytes; 2]| !others.is_empty() && (own.is_empty() || !is_for_absent);
+            let is_replaced = |[own, others]: [&Bytes; 2]| {
+                let may_differ = own != others || others.starts_with(OPAQUE);
+                may_differ && !others.is_empty() && (own.is_empty() || !is_for_absent)
+            };
             let mut commands = Vec::new();
-            for keys in differing(both, keys, is_replaced).await?.chunks(COMPARED_KEYS) {
+            for keys in by_digests(both, keys, is_replaced).await?.chunks(COMPARED_KEYS) {
                 let requests = keys
                     .iter()
                     .flat_map(|key| ["DUMP", "PEXPIRETIME"].map(|name| vec![word(name), key.clone()]));
@@ -148,7 +161,7 @@ impl Keys<'_> {
             while let Some(from) = cursor {
                 self.until(Relay::is_caught_up).await;
                 let (keys, next) = both[side].scan(&["SCAN"], &from, count).await?;
-                suspects.extend(differing(&mut both, &keys, |_| true).await?);
+                suspects.extend(differing(&mut both, &keys).await?);
                 if suspects.len() >= SUSPECTS_MAX {
                     self.look_again(&mut both, std::mem::take(&mut suspects)).await?;
                 }
@@ -182,7 +195,7 @@ impl Keys<'_> {
         lock(&self.shared.relay).watch(suspects.clone());
         self.shared.has_news.notify_one();
         tokio::time::sleep(SETTLE).await;
-        let still = differing(both, &suspects, |_| true).await?;
+        let still = differing(both, &suspects).await?;
         lock(&self.shared.relay).test_stream();
         self.shared.has_news.notify_one();
         tokio::time::sleep(SETTLE).await;
@@ -199,14 +212,18 @@ impl Keys<'_> {
     }
 }
 
-/// The keys whose digests on the decider and on the follower differ in a way that counts. That of an absent key is empty.
-async fn differing(both: &mut Both, keys: &[Bytes], counts: impl Fn([&Bytes; 2]) -> bool) -> Result<Vec<Bytes>, Halt> {
+async fn differing(both: &mut Both, keys: &[Bytes]) -> Result<Vec<Bytes>, Halt> {
+    by_digests(both, keys, |[own, other]| own != other).await
+}
+
+/// The keys that count, by their digests on the decider and on the follower. That of an absent key is empty.
+async fn by_digests(both: &mut Both, keys: &[Bytes], counts: impl Fn([&Bytes; 2]) -> bool) -> Result<Vec<Bytes>, Halt> {
     let keys = Vec::from_iter(keys.iter().filter(|key| !is_own_key(key)).cloned());
     let [decider, follower] = both;
     let (own, others) = tokio::try_join!(digests(decider, &keys), digests(follower, &keys))?;
     let all = keys.into_iter().zip(own.iter().zip(&others));
     Ok(all
-        .filter(|(_, (own, other))| own != other && counts([own, other]))
+        .filter(|(_, (own, other))| counts([own, other]))
         .map(|(key, _)| key)
         .collect())
 }

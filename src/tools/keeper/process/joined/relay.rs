@@ -27,6 +27,8 @@ use crate::platform::{lock, watch};
 /// A primary that replies to nothing for so long is connected anew: TCP would wait up to minutes after a cut.
 const REPLY_MS: Age = 3_000;
 const BIG_REPLY_MS: Age = 120_000;
+/// A batch that may be on its way for longer has more than a megabyte.
+const BIG_BATCH_MS: Age = 2_000;
 /// A stream shows a batch at least every five seconds.
 const SILENT_MS: Age = 15_000;
 /// While one side refuses writes, the other direction goes on for so long. Then the next relay tries both.
@@ -57,6 +59,8 @@ pub(super) struct Shared {
 struct Sent {
     at: Instant,
     limit_ms: Age,
+    /// It may block the instance for so long: it has a big key.
+    blocks_ms: Age,
     question: Option<u64>,
 }
 
@@ -64,6 +68,8 @@ struct Sent {
 struct Connected {
     claimed: Claimed,
     sent: VecDeque<Sent>,
+    /// How long these may block the instance. A batch behind them is not late for that.
+    blocked_ms: Age,
     replied_at: Instant,
     received_at: Instant,
     /// It has refused a batch: why, and when. It gets no further ones.
@@ -75,6 +81,7 @@ impl Connected {
         Self {
             claimed,
             sent: VecDeque::new(),
+            blocked_ms: 0,
             replied_at: now,
             received_at: now,
             refusal: None,
@@ -92,6 +99,7 @@ impl Connected {
             .primary
             .link
             .queue(&Vec::from_iter(first.into_iter().chain(arguments)));
+        self.blocked_ms += sent.blocks_ms;
         self.sent.push_back(sent);
     }
 
@@ -100,10 +108,11 @@ impl Connected {
             return;
         }
         let ((shown_ms, at), limit_ms) = (self.claimed.time, batch.limit_ms());
-        let deadline_ms = limit_ms.map_or(0, |limit_ms| shown_ms + now.since(at) + limit_ms);
+        let deadline_ms = limit_ms.map_or(0, |limit_ms| shown_ms + now.since(at) + limit_ms + self.blocked_ms);
         let sent = Sent {
             at: now,
             limit_ms: REPLY_MS + limit_ms.unwrap_or(0),
+            blocks_ms: limit_ms.filter(|ms| *ms > BIG_BATCH_MS).unwrap_or(0),
             question: None,
         };
         self.send(0, batch.arguments(deadline_ms), sent);
@@ -134,6 +143,7 @@ impl Connected {
             Sent {
                 at: now,
                 limit_ms,
+                blocks_ms: if takes_big { limit_ms } else { 0 },
                 question: Some(number),
             },
         );
@@ -143,7 +153,7 @@ impl Connected {
     fn take_reply(&mut self, reply: Reply, now: Instant) -> Result<Option<(u64, Vec<Value>)>, Halt> {
         let primary = &self.claimed.primary;
         let sent = self.sent.pop_front().ok_or_else(|| primary.senseless())?;
-        self.replied_at = now;
+        (self.replied_at, self.blocked_ms) = (now, self.blocked_ms - sent.blocks_ms);
         match (primary.accepted(reply), sent.question) {
             (Ok(Reply::Array(values)), Some(number)) => {
                 let values: Option<Vec<Value>> = values.iter().map(value).collect();
