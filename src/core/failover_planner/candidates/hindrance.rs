@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::core::model::Facts;
+use crate::core::model::{Facts, MemorySizes};
 use crate::core::text::{count, data_size};
 
 /// Less than this part of `maxmemory` is soon written.
@@ -72,6 +72,10 @@ impl fmt::Display for TooLittleMemory {
     }
 }
 
+fn is_full(memory: MemorySizes) -> bool {
+    memory.limit > 0 && memory.used > memory.limit - memory.limit / LEFT_PART
+}
+
 /// Whether a replica would drop keys as the primary that the present one keeps.
 pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Option<TooLittleMemory> {
     let memory = replica.memory;
@@ -81,12 +85,13 @@ pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Opt
         .saturating_sub(memory.uncounted)
         .saturating_sub(memory.limit);
     // A primary that evicts is always full, and its replicas use a little more or less than it does.
-    let part = match primary.map(|primary| primary.memory.limit) {
-        Some(limit) if limit > 0 && limit <= memory.limit => return None,
-        Some(_) => LEFT_PART,
-        None => UNKNOWN_PART,
+    let tolerated = match primary.map(|primary| primary.memory) {
+        Some(its) if its.limit > 0 && its.limit <= memory.limit => return None,
+        Some(its) if its.evicts && is_full(its) => memory.limit / LEFT_PART,
+        Some(_) => 0,
+        None => memory.limit / UNKNOWN_PART,
     };
-    (evicts && over > memory.limit / part).then_some(TooLittleMemory {
+    (evicts && over > tolerated).then_some(TooLittleMemory {
         limit: memory.limit,
         keys: replica.keys,
     })
@@ -95,10 +100,9 @@ pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Opt
 /// What hinders a replica more than the present primary, if that is known.
 pub fn hindrance(replica: &Facts, primary: Option<&Facts>) -> Option<Hindrance> {
     let (used, limit) = (replica.memory.used, replica.memory.limit);
-    let is_full = limit > 0 && used > limit - limit / LEFT_PART;
     // A cache is always full. Where the primary is as small, a switch changes nothing.
     let has_less = primary.is_none_or(|primary| primary.memory.limit == 0 || primary.memory.limit > limit);
-    if is_full && has_less {
+    if is_full(replica.memory) && has_less {
         return Some(Hindrance::Memory { used, limit });
     }
     let is_worse = |failed: fn(&Facts) -> bool| failed(replica) && !primary.is_some_and(failed);
@@ -116,7 +120,7 @@ mod tests {
     use crate::core::failover_planner::testing::scene;
     use crate::core::failover_planner::{Memory, Purpose, Scene, select};
     use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
-    use crate::core::model::{Address, Instant, MemorySizes, Role};
+    use crate::core::model::{Address, Instant, Role};
 
     const NOW: Instant = Instant(100_000);
 

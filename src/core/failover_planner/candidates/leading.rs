@@ -248,7 +248,24 @@ mod tests {
             })
         };
         assert_eq!(unfit(1 << 30, 1 << 30), None);
+        assert_eq!(unfit(1 << 30, 1_000 << 20), None);
         assert!(unfit(1 << 30, 800 << 20).is_some());
+    }
+
+    #[test]
+    fn a_replica_may_not_drop_a_single_key_that_the_primary_has_room_for() {
+        let is_unfit = |primary_limit: u64, used: u64| {
+            let unfit = against(Purpose::Outage, |primary, replica| {
+                for (facts, limit) in [(primary, primary_limit), (replica, 1 << 30)] {
+                    (facts.memory.used, facts.memory.limit, facts.memory.evicts) = (used, limit, true);
+                }
+            });
+            matches!(unfit, Some(Unfit::TooLittleMemory(_)))
+        };
+        for primary_limit in [0, 4 << 30] {
+            assert!(is_unfit(primary_limit, (1 << 30) + 1));
+            assert!(!is_unfit(primary_limit, 1 << 30));
+        }
     }
 
     #[test]
