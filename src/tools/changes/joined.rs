@@ -35,7 +35,8 @@ Joined pools have the same data in two regions, and clients write in both. The f
   cfgserver joined carts --compare          # compares all keys now
   cfgserver region switch nj --pool carts   # nj decides from now on
 
-Exit codes: 0 both regions are level, 2 something is left to do, 1 refused or failed, 64 invalid command line.";
+Exit codes: 0 both regions are level, or --big has copied its keys, 2 something is left to do, 1 refused or failed,
+64 invalid command line.";
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("order").args(["check", "compare", "big", "fill"]).requires("name"))]
@@ -74,7 +75,7 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
             return check(options, name, operator, nodes).await;
         }
         let mut status = ask(nodes, name).await?;
-        let mut has_new_defects = false;
+        let (mut has_new_defects, mut is_copied) = (false, false);
         if let (Some(name), Some(before)) = (name, status.joined.first().cloned()) {
             let order = async |words: &[&str]| {
                 let status: JoinedStatus = change(operator, nodes, &[&["CFG", "JOINED", name], words].concat()).await?;
@@ -96,17 +97,7 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
                     return Ok(FAILED);
                 }
                 order(&["BIG"]).await?;
-                let clock = Clock::start();
-                let mut least = (before.report.held, clock.now());
-                let is_over = |row: &JoinedRow| {
-                    least = if row.report.held < least.0 {
-                        (row.report.held, clock.now())
-                    } else {
-                        least
-                    };
-                    row.is_level() || clock.now().since(least.1) > STOPPED_MS
-                };
-                status = wait(nodes, name, is_over).await?;
+                (status, is_copied) = wait_for_big_keys(nodes, name, before.report.held).await?;
             } else if let Some(pool) = &options.fill {
                 if before.report.undecided.is_empty() {
                     return Ok(refused(nodes, &format!("no server of {name} waits for a decision")));
@@ -126,11 +117,13 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
         say_document(options.json, &status.joined, || {
             nodes.typed(&show(&status.joined, name.is_some(), now))
         })?;
-        Ok(if status.joined.iter().all(JoinedRow::is_level) && !has_new_defects {
-            DONE
-        } else {
-            LEFT
-        })
+        Ok(
+            if is_copied || status.joined.iter().all(JoinedRow::is_level) && !has_new_defects {
+                DONE
+            } else {
+                LEFT
+            },
+        )
     })
 }
 
@@ -141,6 +134,26 @@ async fn ask(nodes: &Nodes, name: Option<&str>) -> anyhow::Result<JoinedStatus> 
 
 fn is_filled(row: &JoinedRow) -> bool {
     row.report.running >= row.pairs && row.report.filling == 0
+}
+
+/// Waits while big keys become fewer; returns whether all are copied. Other keys may never be settled while clients write.
+async fn wait_for_big_keys(nodes: &Nodes, name: &str, held: u64) -> anyhow::Result<(JoinedStatus, bool)> {
+    let clock = Clock::start();
+    let (mut least, mut fell_at, mut held_at, mut is_copied) = (held, clock.now(), clock.now(), false);
+    let is_over = |row: &JoinedRow| {
+        let (now, report) = (clock.now(), &row.report);
+        if report.held < least {
+            (least, fell_at) = (report.held, now);
+        }
+        if report.held > 0 || report.running < row.pairs || !report.faults.is_empty() {
+            held_at = now;
+        }
+        // A new relay has not found its big keys yet in its first report.
+        is_copied = row.is_level() || Duration::from_millis(now.since(held_at)) > REPORTED;
+        is_copied || now.since(fell_at) > STOPPED_MS
+    };
+    let status = wait(nodes, name, is_over).await?;
+    Ok((status, is_copied))
 }
 
 /// Waits until a condition holds, or relays have not run for a while.

@@ -161,11 +161,10 @@ impl Process {
                 relay.end_of_keys();
             }
         }
-        let big = relay.big_keys().next().filter(|_| world.is_calm);
-        world.coverage.add(
-            "big key: copied",
-            u64::from(big.is_some_and(|big| relay.copy_big(&big.key))),
-        );
+        if relay.big_count() > 0 && (world.is_calm || world.chance.permille(5)) {
+            world.coverage.mark("big key: ordered");
+            relay.order_big();
+        }
         relay.set_hands_over(world.wish.decider != decider);
         for order in relay.advance(world.now) {
             match order {

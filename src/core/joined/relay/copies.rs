@@ -14,6 +14,7 @@ use crate::core::writes::{Reach, Way, Write};
 
 /// A question that is not full waits so long after the one before: a key that both sides write all the time would take all of a link.
 pub(super) const ASK_APART_MS: u64 = 5;
+const BIG_APART_MS: u64 = 200;
 const QUESTIONS_MAX: usize = 32;
 const RECENT_MAX: usize = 8;
 
@@ -102,6 +103,7 @@ impl Relay {
     }
 
     pub(super) fn ask(&mut self) {
+        self.ask_big();
         while self.may_ask() && self.unsettled.waiting() > 0 {
             let is_full = self.unsettled.waiting() >= self.limits.question_keys;
             if !is_full && self.now_ms.abs_diff(self.asked.1) < ASK_APART_MS {
@@ -125,14 +127,22 @@ impl Relay {
         }));
     }
 
-    /// Copies one big key, if no other one is being copied. Returns whether the key needs no further call.
-    pub fn copy_big(&mut self, key: &Bytes) -> bool {
-        let is_free = self.may_ask() && !self.questions.contains_key(&self.big_question);
-        if is_free && self.unsettled.ask_big(key, self.asked.0 + 1) {
-            self.put_question(vec![key.clone()], true);
-            self.big_question = self.asked.0;
+    /// The keys that are known to be big are to be copied.
+    pub fn order_big(&mut self) {
+        self.unsettled.order_big();
+    }
+
+    /// One at a time, and with a pause: the clients of the decider wait for each.
+    fn ask_big(&mut self) {
+        let (last, ended_ms) = self.big_question;
+        if self.may_ask()
+            && !self.questions.contains_key(&last)
+            && self.now_ms.abs_diff(ended_ms) >= BIG_APART_MS
+            && let Some(key) = self.unsettled.ask_big(self.asked.0 + 1)
+        {
+            self.put_question(vec![key], true);
+            self.big_question = self.asked;
         }
-        is_free
     }
 
     /// The follower's writes in flight run again behind the copy: the decider will have them in that order.
@@ -140,6 +150,9 @@ impl Relay {
         let Some((keys, values)) = self.questions.remove(&number) else {
             return;
         };
+        if number == self.big_question.0 {
+            self.big_question.1 = self.now_ms;
+        }
         let mut values = values.into_iter().flatten();
         let mut in_flight = BTreeSet::new();
         self.to_follower.push(Step::Run(Signal::Copies.command()));

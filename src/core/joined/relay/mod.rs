@@ -158,8 +158,8 @@ pub struct Relay {
     questions: BTreeMap<u64, (Vec<Bytes>, Option<Vec<Value>>)>,
     /// The number and the time of the last one.
     asked: (u64, u64),
-    /// The last question for a big key.
-    big_question: u64,
+    /// The last question for a big key, and when it was answered.
+    big_question: (u64, u64),
     /// Keys that the comparison has found to differ, until they are written.
     watched: BTreeSet<Bytes>,
     may_copy: bool,
@@ -206,7 +206,7 @@ impl Relay {
             unsettled: Unsettled::new(names),
             questions: BTreeMap::new(),
             asked: (0, 0),
-            big_question: 0,
+            big_question: (0, 0),
             watched: BTreeSet::new(),
             may_copy: true,
             is_scanned: false,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! waiting -> asked for -> copied -> seen in the follower's stream: settled
-//!    ^           |-> big      |
+//!    ^           |<-> big     |
 //!    \------------------------/ another conflict
 //! ```
 
@@ -15,6 +15,8 @@ use crate::core::joined::batch::Step;
 use crate::core::joined::mark::UNSETTLED;
 
 const NAMES_AT_ONCE: usize = 1_000;
+/// One order reads a big key so often. Writes in flight can spoil each copy, and each blocks the decider.
+const BIG_TRIES: u8 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -45,11 +47,22 @@ pub struct BigKey {
 }
 
 #[derive(Debug, Default)]
+struct Big {
+    elements: u64,
+    bytes: u64,
+    /// What is left of the last order to copy it.
+    tries: u8,
+}
+
+#[derive(Debug, Default)]
 pub(super) struct Unsettled {
     stages: BTreeMap<Bytes, Stage>,
     waiting: VecDeque<Bytes>,
     copied: VecDeque<(u64, Bytes)>,
-    big: BTreeMap<Bytes, (u64, u64)>,
+    /// Keys that were found big and have had no copy since, at any stage.
+    big: BTreeMap<Bytes, Big>,
+    /// Those that are at the stage `Big`, and are to be copied.
+    ordered: BTreeSet<Bytes>,
     /// Keys of a filling that have had no copy yet.
     unfilled: BTreeSet<Bytes>,
     /// Whether the follower's set is to have a name, where it may be otherwise now.
@@ -69,7 +82,7 @@ impl Unsettled {
     }
 
     pub(super) fn is_big(&self, key: &[u8]) -> bool {
-        self.big.contains_key(key)
+        self.big.contains_key(key) && self.stage(key) == Some(Stage::Big)
     }
 
     pub(super) fn awaits_copy(&self, key: &[u8]) -> bool {
@@ -102,7 +115,7 @@ impl Unsettled {
     pub(super) fn ask_again(&mut self, key: &[u8]) {
         if let Some((key, Stage::Asked(_) | Stage::Big)) = self.stages.get_key_value(key) {
             let key = key.clone();
-            self.big.remove(&key);
+            self.ordered.remove(&key);
             self.stages.insert(key.clone(), Stage::Waiting);
             self.waiting.push_back(key);
         }
@@ -119,14 +132,21 @@ impl Unsettled {
         keys
     }
 
-    pub(super) fn ask_big(&mut self, key: &Bytes, number: u64) -> bool {
-        let is_big = self.big.remove(key).is_some();
-        self.stages.extend(is_big.then(|| (key.clone(), Stage::Asked(number))));
-        is_big
+    pub(super) fn order_big(&mut self) {
+        self.big.values_mut().for_each(|big| big.tries = BIG_TRIES);
+        self.ordered = self.big.keys().filter(|key| self.is_big(key)).cloned().collect();
+    }
+
+    pub(super) fn ask_big(&mut self, number: u64) -> Option<Bytes> {
+        let key = self.ordered.pop_first()?;
+        self.big.get_mut(&key)?.tries -= 1;
+        self.stages.insert(key.clone(), Stage::Asked(number));
+        Some(key)
     }
 
     pub(super) fn set_copied(&mut self, key: Bytes, end: u64) {
         self.unfilled.remove(&key);
+        self.big.remove(&key);
         self.stages.insert(key.clone(), Stage::Copied(end));
         self.copied.push_back((end, key));
     }
@@ -134,7 +154,9 @@ impl Unsettled {
     pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64) {
         self.unfilled.remove(&key);
         self.stages.insert(key.clone(), Stage::Big);
-        self.big.insert(key, (elements, bytes));
+        let big = self.big.entry(key.clone()).or_default();
+        (big.elements, big.bytes) = (elements, bytes);
+        self.ordered.extend((big.tries > 0).then_some(key));
     }
 
     /// The follower has applied the copies up to this byte, and no write met them.
@@ -188,7 +210,7 @@ impl Unsettled {
     }
 
     pub(super) fn has_work(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.waiting.is_empty() || !self.ordered.is_empty()
     }
 
     pub(super) fn big_count(&self) -> usize {
@@ -196,11 +218,53 @@ impl Unsettled {
     }
 
     pub(super) fn big(&self) -> impl Iterator<Item = BigKey> {
-        let big = self.big.iter();
-        big.map(|(key, (elements, bytes))| BigKey {
+        self.big.iter().map(|(key, big)| BigKey {
             key: key.clone(),
-            elements: *elements,
-            bytes: *bytes,
+            elements: big.elements,
+            bytes: big.bytes,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: Bytes = Bytes::from_static(b"feed");
+
+    /// A question for the key has found it big.
+    fn find_big(unsettled: &mut Unsettled) {
+        assert_eq!(unsettled.ask(1, 1), [KEY]);
+        unsettled.set_big(KEY, 20_000, 1);
+    }
+
+    #[test]
+    fn an_order_outlasts_questions_that_are_open_and_copies_that_are_spoiled_but_not_for_ever() {
+        let mut unsettled = Unsettled::new(vec![KEY]);
+        find_big(&mut unsettled);
+        assert_eq!(unsettled.ask_big(2), None, "nobody has ordered it");
+        unsettled.ask_again(&KEY);
+        unsettled.order_big();
+        for _ in 0..BIG_TRIES {
+            assert_eq!((unsettled.ask_big(2), unsettled.big_count()), (None, 1));
+            find_big(&mut unsettled);
+            assert_eq!(unsettled.ask_big(2), Some(KEY));
+            unsettled.ask_again(&KEY);
+        }
+        find_big(&mut unsettled);
+        assert_eq!(unsettled.ask_big(2), None);
+    }
+
+    #[test]
+    fn an_order_is_for_one_copy() {
+        let mut unsettled = Unsettled::new(vec![KEY]);
+        find_big(&mut unsettled);
+        unsettled.order_big();
+        assert_eq!(unsettled.ask_big(2), Some(KEY));
+        unsettled.set_copied(KEY, 100);
+        assert_eq!(unsettled.big_count(), 0);
+        unsettled.add(&KEY);
+        find_big(&mut unsettled);
+        assert_eq!(unsettled.ask_big(3), None);
     }
 }

@@ -96,14 +96,10 @@ fn a_big_key_that_differs_is_named_and_copied_on_request() {
         regions.run(&["joined", "carts"]).1.contains("feed") && regions.row()["held"] == 1
     });
     let writers = Writers::start(&regions, &[BJ, NJ]);
-    // On a busy machine an order can end without the copy. The command says so, and is repeated.
-    wait_until("it is copied", 3 * FAILOVER, || {
-        regions.run(&["joined", "carts", "--big", "--yes"]).0 == 0
-    });
-    writers.stop();
-    wait_until("all is settled", FAILOVER, || regions.row()["unsettled"] == 0);
+    regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
     assert_eq!(regions.call(NJ, &["HGET", "feed", "first"]).text(), "bj");
-    assert_eq!(regions.call(NJ, &["HLEN", "feed"]), regions.call(BJ, &["HLEN", "feed"]));
+    writers.stop();
+    regions.wait_equal();
 }
 
 /// Redis 8 replicates `HINCRBYFLOAT` as a command that Redis 7 does not have.

@@ -216,8 +216,8 @@ struct Pump<'a> {
     decider: Connected,
     follower: Connected,
     backlog: Option<Feed>,
-    /// The last order to copy big keys, and the keys that are left of it.
-    big: (u64, Vec<Bytes>),
+    /// The last order to copy big keys.
+    big: u64,
     /// Why no key is copied.
     no_copies: Option<String>,
 }
@@ -249,7 +249,6 @@ impl Session<'_> {
             place,
             has_own_keys: !follower.claimed.was_empty,
         };
-        let big = (self.pair.big, Vec::new());
         let pump = Pump {
             session: self,
             shared: &shared,
@@ -257,7 +256,7 @@ impl Session<'_> {
             decider,
             follower,
             backlog: None,
-            big,
+            big: self.pair.big,
             no_copies,
         };
         tokio::select! {
@@ -293,11 +292,7 @@ impl Pump<'_> {
             self.open_backlog(backlog_behind).await?;
             if self.decider.claimed.feed.is_waiting() || self.follower.claimed.feed.is_waiting() {
                 pause_ms = pause_ms.min(NOTE_MS);
-            } else if !is_due
-                || !self.decider.sent.is_empty()
-                || !self.follower.sent.is_empty()
-                || !self.big.1.is_empty()
-            {
+            } else if !is_due || !self.decider.sent.is_empty() || !self.follower.sent.is_empty() {
                 pause_ms = pause_ms.min(ACCOUNT_MS);
             }
             // A timer that is early does no harm, and setting it for each write would.
@@ -431,10 +426,9 @@ impl Pump<'_> {
         self.follower.check(now)?;
         let (wanted, mut relay) = (wanted.borrow(), lock(&self.shared.relay));
         relay.set_hands_over(wanted.decider != self.place);
-        if wanted.big != self.big.0 {
-            self.big = (wanted.big, relay.big_keys().map(|big| big.key).collect());
+        if std::mem::replace(&mut self.big, wanted.big) != wanted.big {
+            relay.order_big();
         }
-        self.big.1.pop_if(|key| relay.copy_big(key));
         let refusal = [&self.decider, &self.follower]
             .into_iter()
             .find_map(|side| Some(side.refusal.as_ref()?.0.clone()));
