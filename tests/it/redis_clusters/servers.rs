@@ -4,6 +4,8 @@ use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::world::{Client, FAILOVER, Lab, Process, SOON, Value, now, wait_until};
@@ -22,6 +24,8 @@ pub(super) struct Server {
     program: PathBuf,
     folder: PathBuf,
     process: Option<Process>,
+    /// How often it was killed.
+    pub(super) deaths: Arc<AtomicUsize>,
     /// What the test logs in with; empty for nothing.
     pub(super) password: String,
 }
@@ -47,6 +51,7 @@ impl Server {
             program: program.to_owned(),
             folder,
             process: None,
+            deaths: Arc::default(),
             password: password.unwrap_or_default().to_owned(),
         };
         server.restart();
@@ -69,6 +74,7 @@ impl Server {
 
     /// `kill -9`.
     pub(super) fn kill(&mut self) {
+        self.deaths.fetch_add(1, Ordering::SeqCst);
         self.process.take().expect("it runs").kill();
     }
 

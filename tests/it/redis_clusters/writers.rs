@@ -4,11 +4,11 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use super::Shards;
+use super::{Server, Shards};
 use crate::world::{Client, FAILOVER, SOON, Value, now, wait_for};
 
 const PAUSE: Duration = Duration::from_millis(2);
@@ -50,12 +50,19 @@ impl Writers {
     /// One client for each list of keys.
     pub(super) fn of(shards: &Shards, keys: Vec<Vec<String>>) -> Self {
         let shared = Arc::<Shared>::default();
+        let deaths = |server: &Server| {
+            (
+                server.address,
+                (server.deaths.clone(), server.deaths.load(Ordering::SeqCst)),
+            )
+        };
         let threads = keys.into_iter().map(|keys| {
             let mut writer = Writer {
                 addresses: shards.servers.iter().map(|server| server.address).collect(),
                 password: shards.servers[0].password.clone(),
                 clients: BTreeMap::new(),
                 last: BTreeMap::new(),
+                deaths: shards.servers.iter().map(deaths).collect(),
                 unsure: BTreeSet::new(),
                 shared: shared.clone(),
             };
@@ -76,7 +83,7 @@ impl Writers {
     }
 
     /// Ends the writing; returns how many acknowledged writes the Redis Cluster does not have, but for the last one of a
-    /// node that died.
+    /// node that was killed.
     pub(super) fn lost(mut self) -> usize {
         self.shared.ends.store(true, Ordering::Relaxed);
         self.threads.drain(..).map(|thread| thread.join().unwrap()).sum()
@@ -96,7 +103,9 @@ struct Writer {
     clients: BTreeMap<SocketAddr, Client>,
     /// The last write that each node has acknowledged.
     last: BTreeMap<SocketAddr, usize>,
-    /// Those of nodes that have died. Redis may reply before it writes to its replica, but does both before it reads on.
+    /// How often each node was killed, and how many of these times this client has noticed.
+    deaths: BTreeMap<SocketAddr, (Arc<AtomicUsize>, usize)>,
+    /// The last writes of nodes that were killed. Redis may reply before it writes to its replica, but does both before it reads on.
     unsure: BTreeSet<usize>,
     shared: Arc<Shared>,
 }
@@ -145,7 +154,7 @@ impl Writer {
         let mut asks = false;
         for _ in 0..REDIRECTIONS_MAX {
             let Ok(reply) = self.try_call(words, asks) else {
-                self.unsure.extend(self.last.remove(&self.addresses[0]));
+                self.forgive_if_killed(self.addresses[0]);
                 return None;
             };
             let error = match reply {
@@ -161,6 +170,14 @@ impl Writer {
             asks = code == "ASK";
         }
         None
+    }
+
+    fn forgive_if_killed(&mut self, address: SocketAddr) {
+        if let Some((deaths, noticed)) = self.deaths.get_mut(&address)
+            && std::mem::replace(noticed, deaths.load(Ordering::SeqCst)) < *noticed
+        {
+            self.unsure.extend(self.last.remove(&address));
+        }
     }
 
     fn try_call(&mut self, words: &[&str], asks: bool) -> std::io::Result<Value> {
