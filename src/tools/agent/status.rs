@@ -247,8 +247,11 @@ impl Status {
             line("restart", format!("{}{down}", when(output.restarted)));
         }
         if output.named > 0 {
-            let servers = output.named;
-            line("names", format!("{servers} servers follow without a restart"));
+            let servers = match output.named {
+                1 => "1 server follows".to_owned(),
+                servers => format!("{servers} servers follow"),
+            };
+            line("names", format!("{servers} without a restart"));
         }
         if let [first, more @ ..] = output.other_ports.as_slice() {
             let more = match more.len() {
