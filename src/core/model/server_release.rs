@@ -99,11 +99,6 @@ impl ServerRelease {
         self.is_at_least((8, 4), (9, 0)).then_some(way)
     }
 
-    /// The way that both nodes have.
-    pub fn atomic_way_with(&self, other: &Self) -> Option<AtomicWay> {
-        self.atomic_way().filter(|way| other.atomic_way() == Some(*way))
-    }
-
     /// Whether the instance has `CLUSTER SLOT-STATS`.
     pub fn has_slot_stats(&self) -> bool {
         self.is_at_least((8, 2), (8, 0))

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::core::model::{
-    Address, Age, Epoch, GroupId, HostName, Instant, Lineage, RunId, ServerRelease, StreamHistory, WriteRefusal,
+    Address, Age, AtomicWay, Epoch, GroupId, HostName, Instant, Lineage, RunId, ServerRelease, StreamHistory,
+    WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -123,6 +124,8 @@ pub struct Facts {
     pub log_failed: bool,
     /// `min_slaves_good_slaves` is there: writes need a replica in sync.
     pub needs_replicas: bool,
+    /// A `module:` line lacks the option `handle-atomic-slot-migration`.
+    pub has_module_against_atomic: bool,
     /// `master_failover_state`: whether a Redis `FAILOVER` is in progress. `None` before Redis 6.2.
     pub failing_over: Option<bool>,
     /// The `slaveN:` lines of a primary.
@@ -206,6 +209,15 @@ impl Copied {
 impl Facts {
     /// What an old primary follows, with port 0, from when it steps down until its successor is promoted: nothing.
     pub const NO_PRIMARY: &str = "0.0.0.0";
+
+    /// How two nodes of a Redis Cluster move many slots at once, if both can. Valkey refuses unless all its modules say that they cope.
+    pub fn atomic_way_with(&self, other: &Self) -> Option<AtomicWay> {
+        let [own, others] = [self, other].map(|node| {
+            let way = node.release.atomic_way();
+            way.filter(|way| *way != AtomicWay::Valkey || !node.has_module_against_atomic)
+        });
+        own.filter(|_| own == others)
+    }
 
     /// Whether the instance was a primary, and has stepped down for a successor that was not promoted yet.
     pub fn has_stepped_down(&self) -> bool {

@@ -123,6 +123,7 @@ pub(in crate::core) fn facts(run_id: &str, role: Role) -> Facts {
         snapshot_failed: false,
         log_failed: false,
         needs_replicas: false,
+        has_module_against_atomic: false,
         failing_over: Some(false),
         replicas: Vec::new(),
         named_replicas: Vec::new(),

@@ -175,6 +175,10 @@ fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
         snapshot_failed: lines.is("rdb_last_bgsave_status", "err"),
         log_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),
         needs_replicas: lines.last(&["min_slaves_good_slaves"]).is_some(),
+        has_module_against_atomic: lines
+            .0
+            .iter()
+            .any(|(key, value)| key == "module" && !value.contains("handle-atomic-slot-migration")),
         failing_over: lines
             .last(&["master_failover_state"])
             .map(|state| state != "no-failover"),

@@ -402,6 +402,7 @@ impl Shared {
             snapshot_failed: false,
             log_failed: false,
             needs_replicas: false,
+            has_module_against_atomic: false,
             failing_over: Some(false),
             replicas: lines.collect(),
             named_replicas: Vec::new(),

@@ -325,6 +325,7 @@ impl Server {
             snapshot_failed: false,
             log_failed: false,
             needs_replicas: false,
+            has_module_against_atomic: false,
             failing_over: (!self.version.starts_with('5')).then_some(self.failing_over.is_some()),
             replicas: lines()
                 .filter(|other| !other.announces)

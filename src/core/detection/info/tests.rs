@@ -87,6 +87,15 @@ fn how_much_of_a_copy_is_there_depends_on_the_version_and_the_source() {
 }
 
 #[test]
+fn one_module_that_does_not_declare_it_is_against_atomic_migrations() {
+    let is_against = |lines: &[&str]| info(&format!("role:master\n{}", lines.concat())).has_module_against_atomic;
+    let with = "module:name=a,ver=1,options=[handle-io-errors|handle-atomic-slot-migration]\n";
+    let without = "module:name=b,ver=1,options=[handle-io-errors]\n";
+    assert!(!is_against(&[]) && !is_against(&[with]));
+    assert!(is_against(&[without, with]) && is_against(&[with, without]));
+}
+
+#[test]
 fn what_a_process_had_at_its_start_depends_on_the_version() {
     let loaded = |lines: &str| info(&format!("role:master\ndb0:keys=30,expires=0,avg_ttl=0\n{lines}")).loaded;
     let old = "aof_enabled:0\nrdb_changes_since_last_save:12\n";

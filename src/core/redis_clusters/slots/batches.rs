@@ -92,7 +92,7 @@ pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
     Next::job(SlotJob::Begin(SlotBatch {
         slots: there.first_ones(most.max(1)),
         route: Some(planned.route.clone()),
-        is_atomic: giver.release.atomic_way_with(&taker.release).is_some(),
+        is_atomic: giver.atomic_way_with(taker).is_some(),
         at: scene.times.log,
         source: Some(giver.run_id.clone()),
         ..SlotBatch::default()
@@ -260,8 +260,8 @@ fn watch_migration(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch
 
 fn start(scene: &ClusterScene<'_>, mut batch: SlotBatch, slots: Slots, [from, to]: [&PictureNode; 2]) -> Option<Next> {
     let (giver, taker) = (from.answers()?, to.answers()?);
-    let Some(way) = giver.facts.release.atomic_way_with(&taker.facts.release) else {
-        // A successor runs another release.
+    let Some(way) = giver.facts.atomic_way_with(&taker.facts) else {
+        // A successor runs another release, or a module was loaded.
         return Some(Next::record(scene.work_with(|slots| slots.batch = None)));
     };
     let kind = OrderKind::Migrate {

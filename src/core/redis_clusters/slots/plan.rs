@@ -214,7 +214,7 @@ impl<'a> Planner<'a> {
     }
 
     fn is_atomic(&self) -> bool {
-        let with_first = |side: &Side<'_>| side.facts.release.atomic_way_with(&self.sides[0].facts.release);
+        let with_first = |side: &Side<'_>| side.facts.atomic_way_with(self.sides[0].facts);
         self.sides.iter().all(|side| with_first(side).is_some())
     }
 
@@ -321,7 +321,7 @@ impl<'a> Planner<'a> {
             };
             let fault = fault.filter(is_new);
             self.planned.refused.extend(fault);
-            let is_atomic = giver.facts.release.atomic_way_with(&taker.facts.release).is_some();
+            let is_atomic = giver.facts.atomic_way_with(taker.facts).is_some();
             atomic += u64::from(is_atomic);
             ms += match is_atomic {
                 true => bytes / ATOMIC_BYTES_PER_MS,

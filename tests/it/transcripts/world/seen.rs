@@ -77,6 +77,7 @@ impl TranscriptNode {
             snapshot_failed: false,
             log_failed: false,
             needs_replicas: false,
+            has_module_against_atomic: false,
             failing_over: Some(false),
             replicas: Vec::new(),
             named_replicas: Vec::new(),
