@@ -139,7 +139,10 @@ impl Start {
         first[follower].confirmed = readable(follower, first[follower].confirmed, applied[follower]);
         first[follower].judged = readable(decider, first[follower].judged, applied[decider]);
         let needed = match (rests[follower], rests[decider]) {
-            (Rest::Behind(_), Rest::Behind(_)) if is_whole(follower) && !is_cut_short => Filling::No,
+            // A decider has names if a failover has taken it back to the time when it followed.
+            (Rest::Behind(_), Rest::Behind(_)) if is_whole(follower) && !is_cut_short && !sides[decider].has_names => {
+                Filling::No
+            }
             _ if sides[follower].is_empty => Filling::Yes,
             // The former decider has the better values of these keys.
             _ if sides[decider].has_names && marks[follower].is_some() => Filling::Saving,

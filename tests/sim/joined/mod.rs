@@ -32,7 +32,17 @@ use world::World;
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "sim::joined",
     replay: "scripts/sim --joined --seed",
-    kept: &[120_435, 355_818, 454_058, 466_591, 471_461, 870_650, 921_744],
+    kept: &[
+        120_435,
+        355_818,
+        454_058,
+        466_591,
+        471_461,
+        870_650,
+        921_744,
+        2_302_014_250_000_035_741,
+        2_302_014_250_000_046_760,
+    ],
     seeds: 1_000,
     run,
 };

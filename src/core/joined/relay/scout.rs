@@ -237,11 +237,12 @@ impl Relay {
             }
             Outgoing::Expiry(key) => {
                 self.unwatch(key);
-                let is_linked = self
+                // With a new time it lives on the decider. The probe would tell too late to hold a hand-over back.
+                let may_differ = self
                     .applied
                     .get(key, self.judged)
-                    .is_some_and(|writes| writes.linked > self.judged);
-                if was_sent || is_linked {
+                    .is_some_and(|writes| writes.linked.max(writes.time) > self.judged);
+                if was_sent || may_differ {
                     self.unsettle(key);
                 }
                 return;
