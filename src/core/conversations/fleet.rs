@@ -111,7 +111,11 @@ fn make_plan(
         let sighting = seen.get(&address).cloned().unwrap_or_default();
         let new = replies.facts.get(&address).and_then(|facts| facts.as_ref().ok());
         let memory = sighting.facts.as_deref().or(new).map(|facts| facts.memory);
-        let known = || context.redis_settings().get(address).cloned();
+        // An apply rolls out what its plan has shown, also if the instance has missed the second question.
+        let known = || match request.apply {
+            true => context.redis_settings().last_values(address, context.now()).cloned(),
+            false => context.redis_settings().get(address).cloned(),
+        };
         InstanceFacts {
             settings: replies.settings.get(&address).cloned().or_else(known),
             memory: memory

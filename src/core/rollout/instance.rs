@@ -11,6 +11,9 @@ use crate::core::state::State;
 /// What a roll-out needs on an instance.
 const PERMISSIONS: &str = "+config|get +config|set +config|rewrite";
 
+/// An instance that has not replied for so long is away. Until then it may only have lost a connection, as at a change of its role.
+const AWAY_MS: Age = 10_000;
+
 /// What an instance replied when it was asked for its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SeenSettings {
@@ -107,6 +110,8 @@ impl SeenSettings {
 #[derive(Debug, Default)]
 pub struct KnownSettings {
     instances: BTreeMap<Address, (Instant, SeenSettings)>,
+    /// The last values of instances that do not reply, and since when they do not.
+    silenced: BTreeMap<Address, (Instant, SeenSettings)>,
 }
 
 impl KnownSettings {
@@ -117,7 +122,20 @@ impl KnownSettings {
 
     /// Notes what an instance replied.
     pub fn put(&mut self, address: Address, seen: SeenSettings, now: Instant) {
-        self.instances.insert(address, (now, seen));
+        let is_silent = matches!(seen, SeenSettings::Silent(_));
+        match self.instances.insert(address, (now, seen)) {
+            _ if !is_silent => _ = self.silenced.remove(&address),
+            Some((_, last @ SeenSettings::Values(_))) => _ = self.silenced.insert(address, (now, last)),
+            _ => {}
+        }
+    }
+
+    /// The same as [`KnownSettings::get`], but the last values of an instance that has stopped replying a moment ago.
+    pub fn last_values(&self, address: Address, now: Instant) -> Option<&SeenSettings> {
+        match self.silenced.get(&address) {
+            Some((since, last)) if now.since(*since) < AWAY_MS => Some(last),
+            _ => self.get(address),
+        }
     }
 
     /// The instances that have to be asked, with their groups and what is wanted of them: those that were not asked for
@@ -130,6 +148,7 @@ impl KnownSettings {
         now: Instant,
     ) -> Vec<(Address, &'a Arc<Group>, Arc<WantedSettings>)> {
         self.instances.retain(|address, _| state.group_at(*address).is_some());
+        self.silenced.retain(|_, (since, _)| now.since(*since) < AWAY_MS);
         let mut due = Vec::new();
         for group in state.groups() {
             let wanted = Arc::new(wanted(group));
@@ -145,5 +164,28 @@ impl KnownSettings {
             due.extend(ours.map(|address| (address, group, wanted.clone())));
         }
         due
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_values_of_an_instance_outlast_a_short_silence() {
+        let (address, at) = ("10.1.0.1:6401".parse().unwrap(), |ms| Instant::default().plus(ms));
+        let values = |value: &str| SeenSettings::Values(BTreeMap::from([("maxmemory", Some(value.to_owned()))]));
+        let silent = SeenSettings::Silent("connection reset".into());
+        let mut known = KnownSettings::default();
+        known.put(address, values("1"), at(0));
+        // A person reads the plan for a minute.
+        known.put(address, silent.clone(), at(60_000));
+        known.put(address, silent.clone(), at(65_000));
+        assert_eq!(known.get(address), Some(&silent));
+        assert_eq!(known.last_values(address, at(65_000)), Some(&values("1")));
+        assert_eq!(known.last_values(address, at(60_000 + AWAY_MS)), Some(&silent));
+        known.put(address, values("2"), at(66_000));
+        assert_eq!(known.last_values(address, at(66_000)), Some(&values("2")));
     }
 }

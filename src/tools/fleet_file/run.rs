@@ -230,11 +230,8 @@ pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nod
             say_plainly(&show_other_modes(&plan, &applied));
             say(&accepted(&applied));
         }
-        let missed = missed_settings(&plan, &applied, &options.names());
-        missed.iter().for_each(|text| nodes.complain(text));
-        let missed = if missed.is_some() { LEFT } else { DONE };
         if own.no_wait {
-            return Ok(missed);
+            return Ok(DONE);
         }
         request.apply = false;
         request.revision = None;
@@ -244,7 +241,7 @@ pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nod
         applied.unfinished = unfinished;
         let settings = match applied.rollout {
             true => follow(&mut node, nodes, options.json).await?,
-            false => missed,
+            false => DONE,
         };
         let parted = if parts { LEFT } else { DONE };
         let mut code = left(&applied).max(settings).max(parted);
@@ -256,13 +253,6 @@ pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nod
             }
         }
         Ok(code)
-    })
-}
-
-/// What to say if a plan has shown settings that its `apply` does not roll out: the leader asks the instances again for that.
-fn missed_settings(shown: &FleetPlan, applied: &FleetPlan, files: &str) -> Option<String> {
-    (shown.rollout && !applied.rollout).then(|| {
-        format!("cfgserver: no Redis setting was changed: the instances did not answer again, or have them by now: cfgserver plan {files}")
     })
 }
 
@@ -465,18 +455,6 @@ fn show_joined(joined: &[&Unfinished], left: usize, json: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// The instance was made a replica between the plan and its `apply`, and all its clients were disconnected.
-    #[test]
-    fn settings_that_were_shown_and_are_not_rolled_out_are_named() {
-        let with = |rollout| FleetPlan {
-            rollout,
-            ..FleetPlan::default()
-        };
-        let is_named = |(shown, applied)| missed_settings(&with(shown), &with(applied), "fleet.toml").is_some();
-        let cases = [(true, false), (true, true), (false, true), (false, false)];
-        assert_eq!(cases.map(is_named), [true, false, false, false]);
-    }
 
     #[test]
     fn a_time_is_shown_in_utc() {
