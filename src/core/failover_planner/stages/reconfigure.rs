@@ -7,6 +7,7 @@ use crate::core::failover_planner::candidates::release::needs_upgrade;
 use crate::core::failover_planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::core::failover_planner::safety::identity::{group_lineage, same_replid};
 use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::safety::sync_source::has_lost_data;
 use crate::core::failover_planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
 use crate::core::failover_planner::{Order, OrderFault, record_members, same_process};
 use crate::core::model::{Address, Age, Facts, Failover, FailoverKind, Instant, Mode, ReconfStep, Role, Stage};
@@ -118,8 +119,18 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
         {
             ReconfStep::GivenUp
         }
+        // It gets no order, and `status` leaves its keys to an operator only when no failover is open.
+        FollowOrder::None if has_the_only_keys(builder, address) && builder.now.since(entered_at) >= SENT_MS_MAX => {
+            ReconfStep::GivenUp
+        }
         FollowOrder::None | FollowOrder::Failed { .. } | FollowOrder::UnderWay => step,
     }
+}
+
+/// Whether a member has keys, and the new primary has none.
+fn has_the_only_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let both = builder.facts(builder.group.primary).zip(builder.facts(address));
+    both.is_some_and(|((primary, _), (own, _))| own.keys > 0 && has_lost_data(builder.group, &primary, Some(&own)))
 }
 
 /// Whether this is the old primary of a coordinated failover.
@@ -342,10 +353,15 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
 
 /// Reads INFO often while replicas are reconfigured.
 fn watch_progress(builder: &mut PlanBuilder<'_>, steps: &BTreeMap<Address, ReconfStep>) {
-    let moving = |step: &ReconfStep| matches!(step, ReconfStep::Sent | ReconfStep::InProgress);
+    let moving = |address: Address, step: ReconfStep| match step {
+        ReconfStep::Sent | ReconfStep::InProgress => true,
+        // The new primary may get keys at any moment.
+        ReconfStep::Waiting => has_the_only_keys(builder, address),
+        ReconfStep::Done | ReconfStep::GivenUp => false,
+    };
     let any = steps
         .iter()
-        .any(|(address, step)| moving(step) && !unreachable(builder, *address));
+        .any(|(address, step)| moving(*address, *step) && !unreachable(builder, *address));
     if !any {
         return;
     }

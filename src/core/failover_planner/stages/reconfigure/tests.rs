@@ -9,6 +9,14 @@ use crate::core::model::{FailoverKind, Group, LinkState, RunId, ServerRelease, S
 use crate::core::state::State;
 
 const NOW: Instant = Instant(1_000_000);
+const ATTEMPT: Attempt = Attempt {
+    epoch: 1,
+    promoting: false,
+    entered_at: NOW,
+    mine: true,
+    promote_sent: true,
+    sent_before: true,
+};
 
 /// The replicas that get the order to follow, one at a time, `waited` after the order to the first of two ended like
 /// this.
@@ -64,14 +72,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<
             steps: [(first, ReconfStep::Waiting), (second, second_is)].into(),
         },
     });
-    memory.attempt = Some(Attempt {
-        epoch: 1,
-        promoting: false,
-        entered_at: NOW,
-        mine: true,
-        promote_sent: true,
-        sent_before: true,
-    });
+    memory.attempt = Some(ATTEMPT);
     let order = OrderMemory {
         order: Order::Follow {
             host: None,
@@ -144,14 +145,7 @@ fn step_of(group: &Group, elsewhere: &dyn Elsewhere, replica: Seen<'_>, waited: 
         ),
     ]);
     let mut memory = Memory::new(NOW);
-    memory.attempt = Some(Attempt {
-        epoch: 1,
-        promoting: false,
-        entered_at: NOW,
-        mine: true,
-        promote_sent: true,
-        sent_before: true,
-    });
+    memory.attempt = Some(ATTEMPT);
     let order = OrderMemory {
         order: Order::Follow {
             host: None,
@@ -249,4 +243,34 @@ fn a_replica_that_is_being_taken_away_from_its_bridge_keeps_its_slot() {
     let step = |is_ordered| step_behind_bridge(true, is_ordered, 10);
     assert_eq!(step(false), ReconfStep::Done);
     assert_eq!(step(true), ReconfStep::InProgress);
+}
+
+/// The new primary has evicted all keys, and a client has written to the old one after its restart.
+#[test]
+fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
+    let mut group = group();
+    let [primary, former, _] = ADDRESSES;
+    group.members.insert(former, member("b"));
+    let step = |primary_keys, waited| {
+        let seen = |run_id, keys| {
+            let facts = Facts {
+                keys,
+                ..facts(run_id, Role::Primary)
+            };
+            crate::core::model::testing::seen_up(facts, NOW.plus(waited))
+        };
+        let sightings = BTreeMap::from([(primary, seen("a", primary_keys)), (former, seen("b", 1))]);
+        let mut memory = Memory::new(NOW);
+        memory.attempt = Some(ATTEMPT);
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            ..scene()
+        };
+        let builder = PlanBuilder::new(&scene, &memory, NOW.plus(waited));
+        next_step(&builder, former, ReconfStep::Waiting)
+    };
+    assert_eq!(step(0, SENT_MS_MAX), ReconfStep::GivenUp);
+    assert_eq!(step(0, SENT_MS_MAX - 1), ReconfStep::Waiting);
+    assert_eq!(step(1, SENT_MS_MAX), ReconfStep::Waiting, "it gets the order");
 }
