@@ -287,15 +287,7 @@ mod tests {
         assert!(!adopted(|_, master| master.run_id = RunId::new("restarted")));
     }
 
-    /// The backup had several automatic switches of the last hour. The group had no primary for as long as the brake held.
-    #[test]
-    fn the_brake_on_flapping_does_not_hold_an_adoption_back() {
-        let mut group = group();
-        let never_in_sync = Member {
-            synced: false,
-            ..member("b")
-        };
-        group.members.insert(ADDRESSES[1], never_in_sync);
+    fn brake_on(group: &mut Group) {
         group.switches.extend((1..=3).map(|epoch| Switch {
             revision: epoch,
             from: ADDRESSES[1],
@@ -307,16 +299,71 @@ mod tests {
             fork: None,
             from_run_id: None,
         }));
-        assert!(brake::held_until(&group, Timestamp::default()).is_some());
+        assert!(brake::held_until(group, Timestamp::default()).is_some());
+    }
+
+    /// The first command of the whole planner, which has seen the same for a minute.
+    fn first_command(scene: &Scene<'_>) -> Option<Command> {
+        let earlier = NOW.minus(60_000);
+        let mut memory = Memory::new(earlier);
+        memory.observe(scene, earlier);
+        memory.switch_known = None;
+        let actions = failover_planner::plan(scene, &memory, NOW).actions;
+        actions.into_iter().find_map(|action| match action {
+            Action::Propose(command) => Some(command),
+            _ => None,
+        })
+    }
+
+    /// All nodes were lost in the middle of a planned switch, and the backup knows nothing of it.
+    #[test]
+    fn a_primary_that_has_stepped_down_is_reinstated_despite_the_brake_unless_its_candidate_has_gone_on() {
+        let planned = |is_braked: bool, candidate: Role, follows: &str| {
+            let mut group = group();
+            group.unproven = true;
+            group.members.insert(ADDRESSES[1], member("b"));
+            if is_braked {
+                brake_on(&mut group);
+            }
+            let (mut former, mut other) = (facts("a", Role::Replica), facts("b", candidate));
+            (former.primary, former.primary_host, former.primary_port) = (None, follows.to_owned(), 0);
+            former.primary_link_up = false;
+            if candidate == Role::Primary {
+                let lineage = other.lineage.as_mut().unwrap();
+                lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, "new".into()));
+                other.second_offset = former.replica_offset + 1;
+            }
+            planned_by(&group, &[former, other], first_command)
+        };
+        let reinstated = planned(true, Role::Replica, Facts::NO_PRIMARY);
+        assert!(
+            matches!(reinstated, Some(Command::OpenFailover { candidate, .. }) if candidate == ADDRESSES[0]),
+            "{reinstated:?}"
+        );
+        let by_hand = planned(true, Role::Replica, "elsewhere");
+        assert!(!matches!(by_hand, Some(Command::OpenFailover { .. })), "{by_hand:?}");
+        for is_braked in [true, false] {
+            let adopted = planned(is_braked, Role::Primary, Facts::NO_PRIMARY);
+            assert!(
+                matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
+                "{adopted:?}"
+            );
+        }
+    }
+
+    /// The backup had several automatic switches of the last hour. The group had no primary for as long as the brake held.
+    #[test]
+    fn the_brake_on_flapping_does_not_hold_an_adoption_back() {
+        let mut group = group();
+        let never_in_sync = Member {
+            synced: false,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[1], never_in_sync);
+        brake_on(&mut group);
         let proposed = |run_id| {
             let seen = [facts("a", Role::Replica), facts(run_id, Role::Primary)];
-            planned_by(&group, &seen, |scene| {
-                let actions = failover_planner::plan(scene, &Memory::new(NOW), NOW).actions;
-                actions.into_iter().find_map(|action| match action {
-                    Action::Propose(command) => Some(command),
-                    _ => None,
-                })
-            })
+            planned_by(&group, &seen, first_command)
         };
         let adopted = proposed("b");
         assert!(

@@ -27,6 +27,12 @@ pub(super) fn demoted_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address,
     reinstatable(builder, patience_ms)
 }
 
+/// The same if it has stepped down for a failover of which the state has no record: the nodes were restored in the middle of it.
+pub(super) fn stepped_down_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
+    let (facts, _) = builder.facts(builder.group.primary)?;
+    facts.has_stepped_down().then(|| demoted_primary(builder)).flatten()
+}
+
 fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: Age) -> Option<(Address, RunId)> {
     let primary = builder.group.primary;
     let (_, since) = builder.memory.demoted.filter(|(address, _)| *address == primary)?;

@@ -135,7 +135,14 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     if let Some((candidate, run_id)) = reinstate::primary_stuck_in_failover(builder) {
         return open(builder, FailoverKind::Automatic, candidate, run_id);
     }
+    // A master that has gone on since the backup has writes that no candidate has.
+    if let Some(command) = builder.group.unproven.then(|| after_restore::plan(builder)).flatten() {
+        return builder.propose(command);
+    }
     if let Some(held_ms) = held_ms(builder).filter(|_| !builder.scene.is_taken_over()) {
+        if let Some((candidate, run_id)) = reinstate::stepped_down_primary(builder) {
+            return open(builder, FailoverKind::Automatic, candidate, run_id);
+        }
         find_present_primary(builder);
         if !builder.proposes() {
             announce_outage(builder, &Selection::default());
