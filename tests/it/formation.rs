@@ -70,11 +70,12 @@ fn three_nodes_form_one_cluster_with_one_leader() {
     let leader = cluster.leader();
     let mut ids = Vec::new();
     for node in &cluster.nodes {
+        // The first founder leads before it has added the others.
+        wait_until("all are voters", SOON, || {
+            cluster.nodes.iter().all(|other| role(node, other.id) == "voter")
+        });
         let listed = node.call(&["CFG", "NODES"]);
         assert_eq!(listed.items().len(), 3, "{listed}");
-        for other in &cluster.nodes {
-            assert_eq!(role(node, other.id), "voter", "{listed}");
-        }
         ids.push(node.call(&["SENTINEL", "MYID"]).text().to_owned());
     }
     assert_eq!(cluster.nodes[leader].info("raft_role"), "leader");

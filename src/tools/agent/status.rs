@@ -8,6 +8,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use crate::core::model::{Revision, Timestamp};
+use crate::core::text::count_that;
 use crate::tools::agent::deliver::DeliveryStatus;
 use crate::tools::agent::state::text_of;
 use crate::tools::agent::{FollowStatus, Table};
@@ -247,10 +248,7 @@ impl Status {
             line("restart", format!("{}{down}", when(output.restarted)));
         }
         if output.named > 0 {
-            let servers = match output.named {
-                1 => "1 server follows".to_owned(),
-                servers => format!("{servers} servers follow"),
-            };
+            let servers = count_that(output.named as u64, "server", ["follows", "follow"]);
             line("names", format!("{servers} without a restart"));
         }
         if let [first, more @ ..] = output.other_ports.as_slice() {

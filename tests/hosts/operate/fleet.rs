@@ -114,10 +114,11 @@ impl Fleet {
         fleet.command(&["changes", "resume"]);
         fleet.start_keepers();
         fleet.write_first_file();
-        // On a busy machine some servers take long to reply, or to copy.
+        // On a busy machine some servers take long to reply, or to copy, and keepers to report.
         let mut done = fleet.apply(&[]);
-        for _ in 0..5 {
+        for _ in 0..10 {
             if done.code != 0 {
+                std::thread::sleep(Duration::from_secs(3));
                 done = fleet.apply(&[]);
             }
         }
