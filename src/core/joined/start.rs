@@ -52,6 +52,8 @@ pub struct Start {
     pub behind: [u64; 2],
     /// The ids of the histories, by place.
     pub ids: [Ids; 2],
+    /// The first marks are written after this moment. A cut can put seconds between them and the first step of the relay.
+    pub planned_ms: u64,
 }
 
 /// The last byte up to `offset` of the history `id` that a side has. `None` if it does not know that history.
@@ -166,6 +168,7 @@ impl Start {
             marks: first,
             behind,
             ids,
+            planned_ms: now_ms,
         })
     }
 }

@@ -127,21 +127,25 @@ impl Relay {
         }));
     }
 
-    /// The keys that are known to be big are to be copied.
+    /// The keys that are unsettled now are to be copied, also if they are big.
     pub fn order_big(&mut self) {
         self.unsettled.order_big();
     }
 
+    /// Whether a key of that order still waits for its copy.
+    pub fn has_big_order(&self) -> bool {
+        self.unsettled.has_order()
+    }
+
     /// One at a time, and with a pause: the clients of the decider wait for each.
     fn ask_big(&mut self) {
-        let (last, ended_ms) = self.big_question;
         if self.may_ask()
-            && !self.questions.contains_key(&last)
-            && self.now_ms.abs_diff(ended_ms) >= BIG_APART_MS
+            && !self.questions.contains_key(&self.big_question)
+            && self.now_ms.abs_diff(self.big_answered_ms) >= BIG_APART_MS
             && let Some(key) = self.unsettled.ask_big(self.asked.0 + 1)
         {
             self.put_question(vec![key], true);
-            self.big_question = self.asked;
+            self.big_question = self.asked.0;
         }
     }
 
@@ -150,8 +154,8 @@ impl Relay {
         let Some((keys, values)) = self.questions.remove(&number) else {
             return;
         };
-        if number == self.big_question.0 {
-            self.big_question.1 = self.now_ms;
+        if number == self.big_question {
+            self.big_answered_ms = self.now_ms;
         }
         let mut values = values.into_iter().flatten();
         let mut in_flight = BTreeSet::new();

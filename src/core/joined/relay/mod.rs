@@ -158,8 +158,9 @@ pub struct Relay {
     questions: BTreeMap<u64, (Vec<Bytes>, Option<Vec<Value>>)>,
     /// The number and the time of the last one.
     asked: (u64, u64),
-    /// The last question for a big key, and when it was answered.
-    big_question: (u64, u64),
+    /// The number of the last question for a big key, and when it was answered.
+    big_question: u64,
+    big_answered_ms: u64,
     /// Keys that the comparison has found to differ, until they are written.
     watched: BTreeSet<Bytes>,
     may_copy: bool,
@@ -176,8 +177,8 @@ impl Relay {
         Self {
             limits,
             now_ms,
-            to_decider: Outbox::new(decider.clone(), now_ms),
-            to_follower: Outbox::new(follower.clone(), now_ms),
+            to_decider: Outbox::new(decider.clone(), start.planned_ms),
+            to_follower: Outbox::new(follower.clone(), start.planned_ms),
             orders: Vec::new(),
             end: None,
             counts: Counts::default(),
@@ -206,7 +207,8 @@ impl Relay {
             unsettled: Unsettled::new(names),
             questions: BTreeMap::new(),
             asked: (0, 0),
-            big_question: (0, 0),
+            big_question: 0,
+            big_answered_ms: 0,
             watched: BTreeSet::new(),
             may_copy: true,
             is_scanned: false,

@@ -22,12 +22,12 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// The first mark is on its way.
-    pub(super) fn new(mark: Mark, now_ms: u64) -> Self {
+    /// The first mark is on its way, since `sent_ms` at the earliest.
+    pub(super) fn new(mark: Mark, sent_ms: u64) -> Self {
         Self {
-            sent: VecDeque::from([(mark.stamp.batch, 0, now_ms)]),
+            sent: VecDeque::from([(mark.stamp.batch, 0, sent_ms)]),
             mark,
-            sent_ms: now_ms,
+            sent_ms,
             steps: Vec::new(),
             open_bytes: 0,
             sent_bytes: 0,

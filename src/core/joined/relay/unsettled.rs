@@ -46,12 +46,10 @@ pub struct BigKey {
     pub bytes: u64,
 }
 
-#[derive(Debug, Default)]
-struct Big {
+#[derive(Debug)]
+struct Size {
     elements: u64,
     bytes: u64,
-    /// What is left of the last order to copy it.
-    tries: u8,
 }
 
 #[derive(Debug, Default)]
@@ -60,8 +58,10 @@ pub(super) struct Unsettled {
     waiting: VecDeque<Bytes>,
     copied: VecDeque<(u64, Bytes)>,
     /// Keys that were found big and have had no copy since, at any stage.
-    big: BTreeMap<Bytes, Big>,
-    /// Those that are at the stage `Big`, and are to be copied.
+    big: BTreeMap<Bytes, Size>,
+    /// The keys of the last order to copy big ones that are not settled yet, and how often each may still be read.
+    tries: BTreeMap<Bytes, u8>,
+    /// Those that are at the stage `Big`, and have tries left.
     ordered: BTreeSet<Bytes>,
     /// Keys of a filling that have had no copy yet.
     unfilled: BTreeSet<Bytes>,
@@ -132,21 +132,30 @@ impl Unsettled {
         keys
     }
 
+    /// A new relay does not know yet which of its keys are big.
     pub(super) fn order_big(&mut self) {
-        self.big.values_mut().for_each(|big| big.tries = BIG_TRIES);
+        let keys = self.stages.keys().filter(|key| self.awaits_copy(key));
+        self.tries = keys.map(|key| (key.clone(), BIG_TRIES)).collect();
         self.ordered = self.big.keys().filter(|key| self.is_big(key)).cloned().collect();
+    }
+
+    pub(super) fn has_order(&self) -> bool {
+        !self.tries.is_empty()
     }
 
     pub(super) fn ask_big(&mut self, number: u64) -> Option<Bytes> {
         let key = self.ordered.pop_first()?;
-        self.big.get_mut(&key)?.tries -= 1;
+        *self.tries.get_mut(&key)? -= 1;
         self.stages.insert(key.clone(), Stage::Asked(number));
         Some(key)
     }
 
     pub(super) fn set_copied(&mut self, key: Bytes, end: u64) {
         self.unfilled.remove(&key);
-        self.big.remove(&key);
+        // A small key that both sides write may never be settled.
+        if self.big.remove(&key).is_none() {
+            self.tries.remove(&key);
+        }
         self.stages.insert(key.clone(), Stage::Copied(end));
         self.copied.push_back((end, key));
     }
@@ -154,9 +163,11 @@ impl Unsettled {
     pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64) {
         self.unfilled.remove(&key);
         self.stages.insert(key.clone(), Stage::Big);
-        let big = self.big.entry(key.clone()).or_default();
-        (big.elements, big.bytes) = (elements, bytes);
-        self.ordered.extend((big.tries > 0).then_some(key));
+        self.big.insert(key.clone(), Size { elements, bytes });
+        match self.tries.get(&key) {
+            Some(1..) => _ = self.ordered.insert(key),
+            _ => _ = self.tries.remove(&key),
+        }
     }
 
     /// The follower has applied the copies up to this byte, and no write met them.
@@ -165,6 +176,7 @@ impl Unsettled {
             self.copied.pop_front();
             if self.stage(&key) == Some(Stage::Copied(end)) {
                 self.stages.remove(&key);
+                self.tries.remove(&key);
                 // A name that was never stored needs no removal.
                 if self.news.remove(&key).is_none() {
                     self.news.insert(key, false);
@@ -252,17 +264,19 @@ mod tests {
             unsettled.ask_again(&KEY);
         }
         find_big(&mut unsettled);
-        assert_eq!(unsettled.ask_big(2), None);
+        assert_eq!((unsettled.ask_big(2), unsettled.has_order()), (None, false));
     }
 
     #[test]
-    fn an_order_is_for_one_copy() {
+    fn an_order_holds_for_a_key_that_is_found_big_later_and_ends_when_it_is_settled() {
         let mut unsettled = Unsettled::new(vec![KEY]);
-        find_big(&mut unsettled);
         unsettled.order_big();
+        find_big(&mut unsettled);
         assert_eq!(unsettled.ask_big(2), Some(KEY));
         unsettled.set_copied(KEY, 100);
-        assert_eq!(unsettled.big_count(), 0);
+        assert_eq!((unsettled.big_count(), unsettled.has_order()), (0, true));
+        unsettled.confirm(100);
+        assert!(!unsettled.has_order());
         unsettled.add(&KEY);
         find_big(&mut unsettled);
         assert_eq!(unsettled.ask_big(3), None);
