@@ -110,12 +110,14 @@ impl JoinedRow {
         ))
     }
 
+    /// Whether all relays run, and pass writes on in both directions.
+    pub fn is_running(&self) -> bool {
+        self.report.running >= self.pairs && self.report.faults.is_empty()
+    }
+
     /// Whether both regions have the same data, but for the writes of a moment.
     pub fn is_level(&self) -> bool {
-        let report = &self.report;
-        report.running >= self.pairs
-            && report.filling + report.unsettled + report.turned == 0
-            && report.faults.is_empty()
+        self.is_running() && self.report.filling + self.report.unsettled + self.report.turned == 0
     }
 }
 

@@ -145,7 +145,7 @@ async fn wait_for_big_keys(nodes: &Nodes, name: &str, held: u64) -> anyhow::Resu
         if report.held < least {
             (least, fell_at) = (report.held, now);
         }
-        if report.held > 0 || report.running < row.pairs || !report.faults.is_empty() {
+        if report.held > 0 || !row.is_running() {
             held_at = now;
         }
         // A new relay has not found its big keys yet in its first report.
@@ -164,14 +164,7 @@ async fn wait(nodes: &Nodes, name: &str, mut is_over: impl FnMut(&JoinedRow) -> 
         let is_late = clock.now().since(ran_at) > STOPPED_MS;
         match ask(nodes, Some(name)).await {
             Ok(status) if is_late || status.joined.iter().all(&mut is_over) => return Ok(status),
-            Ok(status)
-                if status
-                    .joined
-                    .iter()
-                    .all(|row| row.report.running >= row.pairs && row.report.faults.is_empty()) =>
-            {
-                ran_at = clock.now()
-            }
+            Ok(status) if status.joined.iter().all(JoinedRow::is_running) => ran_at = clock.now(),
             Err(error) if is_late => bail!("{error:#}"),
             // A leader may change meanwhile.
             Ok(_) | Err(_) => {}

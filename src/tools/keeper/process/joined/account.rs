@@ -13,6 +13,8 @@ use crate::core::text::{count, data_size};
 
 /// A relay that does not run for so long has failed: a failover takes some seconds.
 const FAULT_MS: Age = 8_000;
+/// So many relays get one order to copy big keys: it may be the copy that ends each of them.
+const BIG_RELAYS: u8 = 3;
 const KEY_BYTES_MAX: usize = 100;
 
 #[derive(Debug, Default)]
@@ -31,6 +33,9 @@ pub(super) struct Account {
     refusal: Option<(String, Instant)>,
     /// When all keys were compared last, and for which order.
     compared: (Option<Timestamp>, u64),
+    /// The last order to copy big keys, and how many more relays may get it.
+    big_order: u64,
+    big_relays: u8,
 }
 
 fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample {
@@ -45,12 +50,13 @@ fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample 
 }
 
 impl Account {
-    /// The last order to compare is from before the keeper got the pair.
-    pub(super) fn new(now: Instant, order: u64) -> Self {
+    /// The last orders of operators are from before the keeper got the pair.
+    pub(super) fn new(now: Instant, pair: &Pair) -> Self {
         Self {
             stopped_at: now,
             why: "its relay has not begun".to_owned(),
-            compared: (None, order),
+            compared: (None, pair.compare),
+            big_order: pair.big,
             ..Self::default()
         }
     }
@@ -168,6 +174,21 @@ impl Account {
 
     pub(super) fn compared_order(&self) -> u64 {
         self.compared.1
+    }
+
+    /// Passes an order to copy big keys to the relay: a new one, or one that the last relay has left undone. `taken` is the last order that
+    /// this relay has looked at.
+    pub(super) fn order_big(&mut self, order: u64, taken: &mut Option<u64>, relay: &mut Relay) {
+        if std::mem::replace(&mut self.big_order, order) != order {
+            self.big_relays = BIG_RELAYS;
+        }
+        if taken.replace(order) != Some(order) && self.big_relays > 0 {
+            self.big_relays -= 1;
+            relay.order_big();
+        }
+        if !relay.has_big_order() {
+            self.big_relays = 0;
+        }
     }
 
     /// Adds what was counted for a pair that another keeper has now.

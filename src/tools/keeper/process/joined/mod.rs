@@ -150,7 +150,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeptGroups) {
             }
             continue;
         }
-        let account = Arc::new(Mutex::new(Account::new(keeper.clock.now(), pair.compare)));
+        let account = Arc::new(Mutex::new(Account::new(keeper.clock.now(), pair)));
         let (pair, tasks) = (watch::Sender::new(pair.clone()), keeper.tasks.child());
         tasks.spawn_until_stopped("relay", keep_running(keeper.clone(), pair.subscribe(), account.clone()));
         given.insert(name.clone(), Given { pair, account, tasks });
@@ -170,7 +170,9 @@ async fn keep_running(keeper: Arc<Keeper>, mut wanted: watch::Receiver<Pair>, ac
         };
         let running = async {
             keeper.check_heard()?;
-            session.run(begin::begin(&keeper, &pair, &mut gaps).await?).await
+            // Boxed, as all that connects: each of a thousand quiet relays would carry the memory for it.
+            let begun = Box::pin(begin::begin(&keeper, &pair, &mut gaps)).await?;
+            session.run(begun).await
         };
         let Err(halt) = tokio::select! {
             ended = running => ended,

@@ -217,7 +217,7 @@ struct Pump<'a> {
     follower: Connected,
     backlog: Option<Feed>,
     /// The last order to copy big keys.
-    big: u64,
+    big: Option<u64>,
     /// Why no key is copied.
     no_copies: Option<String>,
 }
@@ -256,7 +256,7 @@ impl Session<'_> {
             decider,
             follower,
             backlog: None,
-            big: self.pair.big,
+            big: None,
             no_copies,
         };
         tokio::select! {
@@ -402,7 +402,8 @@ impl Pump<'_> {
                 self.session.wanted.borrow().sides[1 - self.place].clone(),
                 &self.session.keeper.config.tls,
             );
-            self.backlog = Some(match Feed::open(&side, &self.follower.claimed.id, behind, tls).await {
+            let opening = Box::pin(Feed::open(&side, &self.follower.claimed.id, behind, tls));
+            self.backlog = Some(match opening.await {
                 Ok(feed) => feed,
                 Err(NoFeed::Gone) => {
                     return Err(Halt::Again("writes that were not sent yet are gone from the history"));
@@ -426,14 +427,12 @@ impl Pump<'_> {
         self.follower.check(now)?;
         let (wanted, mut relay) = (wanted.borrow(), lock(&self.shared.relay));
         relay.set_hands_over(wanted.decider != self.place);
-        if std::mem::replace(&mut self.big, wanted.big) != wanted.big {
-            relay.order_big();
-        }
         let refusal = [&self.decider, &self.follower]
             .into_iter()
             .find_map(|side| Some(side.refusal.as_ref()?.0.clone()));
         let regions = [self.place, 1 - self.place].map(|place| pair.sides[place].region.as_str());
         let mut account = lock(account);
+        account.order_big(wanted.big, &mut self.big, &mut relay);
         account.count(&relay.take_counts(), &pair.server, regions, keeper.clock.wall());
         account.runs(&relay, self.place, &pair.server, self.no_copies.as_deref());
         let clocks = [&self.decider.claimed, &self.follower.claimed].map(|side| {
