@@ -1,15 +1,28 @@
 //! What a relay sends to a primary, and the scripts that carry it out there.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use super::mark::{Mark, Stamp};
+use crate::core::writes::is_float_field;
 
 /// Runs the steps of a [`Batch`].
 pub const APPLY_SCRIPT: &str = include_str!("scripts/apply.lua");
 /// Claims a side for a relay, and writes its first mark.
 pub const CLAIM_SCRIPT: &str = include_str!("scripts/claim.lua");
 /// Reads the keys of a [`Question`].
-pub const COPY_SCRIPT: &str = include_str!("scripts/copy.lua");
+pub const COPY_SCRIPT: &str = concat!(
+    "#!lua flags=allow-oom\n",
+    include_str!("scripts/size.lua"),
+    include_str!("scripts/copy.lua")
+);
+/// Counts big keys.
+pub const BIG_SCRIPT: &str = concat!(
+    "#!lua flags=no-writes\n",
+    include_str!("scripts/size.lua"),
+    include_str!("scripts/big.lua")
+);
 /// Computes digests of keys, which are the same for equal values however Redis stores them.
 pub const DIGEST_SCRIPT: &str = include_str!("scripts/digest.lua");
 /// Names the commands that the user of an instance lacks for all this.
@@ -97,6 +110,23 @@ impl Step {
             Self::Probe(key) | Self::Expire(key, _) | Self::GiveBack(key, _) => key.len() + 3 * EACH_WORD,
         }
     }
+
+    /// Adds its words to the arguments of the script, but for the name of a command.
+    fn put(self, arguments: &mut Vec<Bytes>) -> Form {
+        let with_basis = |key, basis: u64| vec![Bytes::new(), key, basis.to_string().into()];
+        let (way, words) = match self {
+            Self::Run(words) if is_float_field(&words) => ("field", words),
+            Self::Run(words) => ("run", words),
+            Self::RunTimed(words) => ("timed", words),
+            Self::Probe(key) => ("probe", vec![Bytes::new(), key]),
+            Self::Expire(key, basis) => ("expire", with_basis(key, basis)),
+            Self::GiveBack(key, basis) => ("give back", with_basis(key, basis)),
+        };
+        let mut rest = words.into_iter();
+        let (name, words) = (rest.next().unwrap_or_default(), rest.len());
+        arguments.extend(rest);
+        Form { words, name, way }
+    }
 }
 
 impl Batch {
@@ -108,29 +138,65 @@ impl Batch {
     }
 
     /// The arguments of [`APPLY_SCRIPT`]. Behind `deadline_ms`, by the clock of the instance, the batch is refused; 0 is never.
+    ///
+    /// Each argument costs the instance a tenth of a write. So steps of one [`Form`] name it once, in a JSON text: the forms, each with the
+    /// place of its first words among the arguments, and the number of the form of each step.
     pub fn arguments(self, deadline_ms: u64) -> Vec<Bytes> {
-        let number = |number: i64| Bytes::from(number.to_string());
         let mut all = vec![
             self.behind.to_string().into(),
             self.mark.text(),
             deadline_ms.to_string().into(),
+            Bytes::new(),
         ];
+        let (mut numbers, mut forms, mut steps) = (BTreeMap::new(), Vec::new(), Vec::with_capacity(self.steps.len()));
         for step in self.steps {
-            let (letter, key, basis) = match step {
-                Step::Run(words) => {
-                    all.extend(std::iter::once(number(words.len() as i64)).chain(words));
-                    continue;
-                }
-                Step::RunTimed(words) => {
-                    all.extend(std::iter::once(number(-(words.len() as i64))).chain(words));
-                    continue;
-                }
-                Step::Probe(key) => ("p", key, 0),
-                Step::Expire(key, basis) => ("e", key, basis),
-                Step::GiveBack(key, basis) => ("g", key, basis),
-            };
-            all.extend([Bytes::from_static(letter.as_bytes()), key, basis.to_string().into()]);
+            let place = all.len() + 1;
+            let form = step.put(&mut all);
+            steps.push(*numbers.entry(form).or_insert_with_key(|form: &Form| {
+                forms.push((
+                    form.way,
+                    String::from_utf8_lossy(&form.name).into_owned(),
+                    form.words,
+                    place,
+                ));
+                forms.len()
+            }));
         }
+        all[3] = serde_json::to_vec(&(forms, steps)).unwrap_or_default().into();
         all
+    }
+}
+
+/// How the script carries out a step.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Form {
+    /// The words behind the name.
+    words: usize,
+    name: Bytes,
+    way: &'static str,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn steps_of_one_form_name_it_once() {
+        let words = |text: &'static str| Vec::from_iter(text.split(' ').map(Bytes::from));
+        let steps = vec![
+            Step::Run(words("SET a 1")),
+            Step::RunTimed(words("SET b 2 PXAT 5")),
+            Step::Expire("c".into(), 70),
+            Step::Run(words("SET d 3")),
+            Step::Run(words("HSETEX e KEEPTTL FIELDS 1 f 1.5")),
+        ];
+        let (behind, mark) = Default::default();
+        let arguments = Batch { behind, mark, steps }.arguments(0);
+        let forms = r#"["run","SET",2,5],["timed","SET",4,7],["expire","",2,11],["field","HSETEX",6,15]"#;
+        assert_eq!(arguments[3], format!("[[{forms}],[1,2,3,1,4]]"));
+        assert_eq!(
+            arguments[4..],
+            words("a 1 b 2 PXAT 5 c 70 d 3 e KEEPTTL FIELDS 1 f 1.5")
+        );
     }
 }

@@ -27,8 +27,8 @@ mod unfit;
 mod units;
 
 pub use batch::{
-    APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, Batch, CLAIM_SCRIPT, COPY_SCRIPT, DIGEST_SCRIPT, PERMISSIONS_SCRIPT,
-    Question, Step, Value,
+    APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, BIG_SCRIPT, Batch, CLAIM_SCRIPT, COPY_SCRIPT, DIGEST_SCRIPT,
+    PERMISSIONS_SCRIPT, Question, Step, Value,
 };
 pub use mark::{Filling, MARK_PREFIX, Mark, Stamp, UNSETTLED, is_own_key};
 pub use noter::{NOTE_EVERY_MS, Noter, has_expired_events};
@@ -36,5 +36,5 @@ pub use relay::{BigKey, Conflict, Counts, End, Limits, Order, Relay, Side};
 pub use row::{JoinedAction, JoinedRequest, JoinedRow, JoinedStatus};
 pub use signal::{CHANNEL, Note, Signal};
 pub use start::{Found, Start, Undecided, Wish};
-pub use unfit::unfit;
+pub use unfit::{BIG_KEYS, unfit};
 pub use units::{Item, Unit, Units};

@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::core::writes::{Part, Reach, Touch, Way, Write};
 
 /// So many entries are added before the first sweep.
 const SWEEP_AFTER: usize = 1_024;
+
+/// A copy of a key or a member: a slice of the stream would keep all that was received with it. A usual one lies within the nodes of its
+/// map, so that a search reads no other memory.
+pub(super) type Name = SmallVec<[u8; 32]>;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Member {
@@ -42,7 +46,7 @@ pub(super) struct KeyWrites {
     /// Any write whose order with all others matters.
     ordered: u64,
     kinds: [u64; 4],
-    members: BTreeMap<Bytes, Member>,
+    members: BTreeMap<Name, Member>,
 }
 
 /// How a write stands to those that are in flight on its key.
@@ -68,7 +72,7 @@ impl KeyWrites {
             (Part::Whole, Way::Replaces) => (is_any, false),
             (Part::Time, Way::Replaces) => (is_ordered || is(self.replaced), is(self.time_replaced)),
             (Part::Member(kind, name), Way::Replaces | Way::Adds) => {
-                let member = self.members.get(name).copied().unwrap_or_default();
+                let member = self.members.get(&name[..]).copied().unwrap_or_default();
                 let mut kinds = self.kinds.iter().enumerate();
                 let has_other_kind = kinds.any(|(other, last)| other != *kind as usize && is(*last));
                 let meets_sum = touch.way == Way::Replaces && is(member.added) && !is(member.replaced);
@@ -92,7 +96,7 @@ impl KeyWrites {
             Part::Whole => self.value,
             Part::Time => self.time.max(self.replaced),
             Part::Member(_, name) => {
-                let member = self.members.get(name).map_or(0, |member| member.last);
+                let member = self.members.get(&name[..]).map_or(0, |member| member.last);
                 member.max(self.replaced).max(self.changed)
             }
         }
@@ -119,7 +123,7 @@ impl KeyWrites {
             (Part::Whole, _) => (self.value, self.changed) = (end, end),
             (Part::Member(kind, name), way) => {
                 (self.value, self.kinds[*kind as usize]) = (end, end);
-                let member = owned_entry(&mut self.members, name);
+                let member = self.members.entry(Name::from_slice(name)).or_default();
                 member.last = end;
                 match way {
                     Way::Replaces => member.replaced = end,
@@ -136,14 +140,9 @@ impl KeyWrites {
     }
 }
 
-/// A name of its own is stored: a slice of the stream would keep all that was received with it.
-pub(super) fn owned_entry<'map, T: Default>(map: &'map mut BTreeMap<Bytes, T>, name: &[u8]) -> &'map mut T {
-    map.entry(Bytes::copy_from_slice(name)).or_default()
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Touched {
-    keys: BTreeMap<Bytes, Box<KeyWrites>>,
+    keys: BTreeMap<Name, Box<KeyWrites>>,
     /// The highest byte of all.
     last: u64,
     /// Entries that were left by the last sweep, and touches since.
@@ -170,7 +169,7 @@ impl Touched {
     /// The entry of a key that is written at the byte `end`.
     pub(super) fn entry(&mut self, key: &[u8], end: u64) -> &mut KeyWrites {
         (self.last, self.added) = (self.last.max(end), self.added + 1);
-        owned_entry::<Box<KeyWrites>>(&mut self.keys, key)
+        self.keys.entry(Name::from_slice(key)).or_default()
     }
 
     pub(super) fn add_touch(&mut self, touch: &Touch, end: u64) {

@@ -6,6 +6,9 @@ use crate::core::writes::{Reach, WORDS_MAX};
 /// A command with more keys than this is copied key by key after each conflict.
 const LINKED_KEYS_MAX: usize = 16;
 
+/// Why writes to big keys do not fit.
+pub const BIG_KEYS: &str = "keys above 10,000 elements or 1 MiB, each counted once: they are copied only by --big";
+
 const POPS: [&str; 7] = ["LPOP", "RPOP", "LMOVE", "RPOPLPUSH", "ZPOPMIN", "ZPOPMAX", "XCLAIM"];
 
 /// The name of a write that does not fit, and why.

@@ -81,6 +81,10 @@ impl Units {
             if let Item::Signal(Signal::Note(note)) = &item {
                 self.take_note(note);
             }
+            if !self.is_in_transaction {
+                // Most units have one item, and thousands of them wait in memory.
+                self.open.reserve_exact(1);
+            }
             self.open.push(item);
         }
         if !self.is_in_transaction && !self.is_elsewhere {
@@ -90,7 +94,7 @@ impl Units {
     }
 
     fn item(&self, words: Vec<Bytes>, end: u64) -> Option<Item> {
-        let name = words[0].clone();
+        let name = &words[0];
         let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
         match &words[1..] {
             [channel, text] if is("PUBLISH") && channel == CHANNEL => return Signal::parse(text).map(Item::Signal),
@@ -107,7 +111,7 @@ impl Units {
             [key, names @ ..] if key == UNSETTLED && (is("SADD") || is("SREM")) => {
                 return Some(Item::Names(names.to_vec()));
             }
-            _ if is("FUNCTION") => return Some(Item::Unfit(name)),
+            _ if is("FUNCTION") => return Some(Item::Unfit(name.clone())),
             _ => {}
         }
         if let Some(key) = deleted_key(&words).filter(|key| !is_own_key(key)) {

@@ -10,6 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::inline::split_line;
 use super::number::parse_number;
+use super::words::Words;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -106,10 +107,6 @@ pub enum ProtocolError {
     RequestTooBig,
 }
 
-/// Arguments from this size on stay in the read buffer; smaller ones are copied, so that a stored name does not keep
-/// the buffer alive.
-const COPY_BELOW: usize = 16 << 10;
-
 /// Requests up to this size are decoded in one step if they are complete.
 const WHOLE_BYTES_MAX: usize = 512;
 /// Most arguments of such a request.
@@ -120,6 +117,7 @@ const WHOLE_ARGUMENTS_MAX: usize = 8;
 pub struct Decoder {
     limits: Limits,
     progress: Progress,
+    words: Words,
     arguments: Vec<Bytes>,
     /// How much the arguments so far count against `request_bytes_max`.
     counted_bytes: usize,
@@ -151,9 +149,18 @@ impl Decoder {
         Self {
             limits,
             progress: Progress::Start,
+            words: Words::Own,
             arguments: Vec::new(),
             counted_bytes: 0,
             scanned: 0,
+        }
+    }
+
+    /// A decoder for requests that are many, and are dropped in about their order: their short arguments share allocations.
+    pub fn for_stream(limits: Limits) -> Self {
+        Self {
+            words: Words::Shared(BytesMut::new()),
+            ..Self::new(limits)
         }
     }
 
@@ -206,7 +213,8 @@ impl Decoder {
         if cost > self.limits.request_bytes_max {
             return None;
         }
-        let request = Request(arguments.iter().map(|argument| word(argument)).collect());
+        let words = arguments.iter().map(|argument| self.words.copy(argument, buffer.len()));
+        let request = Request(words.collect());
         buffer.advance(at);
         Some(request)
     }
@@ -270,7 +278,7 @@ impl Decoder {
             (None, _) | (Some(b'\r'), None) => return Ok(Step::Starved),
             _ => return Err(ProtocolError::BulkEnd),
         }
-        self.arguments.push(take_owned(buffer, length));
+        self.arguments.push(self.words.take(buffer, length));
         buffer.advance(2);
         if missing > 1 {
             self.progress = Progress::Header { missing: missing - 1 };
@@ -360,30 +368,6 @@ fn bulk_end(bytes: &[u8], at: usize) -> Option<(Range<usize>, usize)> {
     let (length, start) = small_header(bytes, at, b'$')?;
     let end = start + length;
     (bytes.get(end..end + 2)? == b"\r\n").then_some((start..end, end + 2))
-}
-
-/// An argument as `Bytes`. The words that nearly every request begins with are static and need no allocation.
-fn word(text: &[u8]) -> Bytes {
-    const USUAL: [&[u8]; 6] = [
-        b"SENTINEL",
-        b"sentinel",
-        b"GET-MASTER-ADDR-BY-NAME",
-        b"get-master-addr-by-name",
-        b"PING",
-        b"INFO",
-    ];
-    let usual = USUAL.into_iter().find(|usual| *usual == text);
-    usual.map_or_else(|| Bytes::copy_from_slice(text), Bytes::from_static)
-}
-
-/// Takes `length` bytes out of the buffer. Small pieces are copied, so that they do not keep a large buffer alive.
-fn take_owned(buffer: &mut BytesMut, length: usize) -> Bytes {
-    if length >= COPY_BELOW {
-        return buffer.split_to(length).freeze();
-    }
-    let copy = Bytes::copy_from_slice(&buffer[..length]);
-    buffer.advance(length);
-    copy
 }
 
 #[cfg(test)]

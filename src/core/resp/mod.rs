@@ -19,6 +19,7 @@ mod inline;
 mod number;
 mod record;
 mod reply;
+mod words;
 
 pub use answer::AnswerDecoder;
 pub use boundary::{AnswerError, AnswerLimits};

@@ -9,4 +9,4 @@ mod effect;
 mod write;
 
 pub use effect::Effect;
-pub use write::{Kind, Part, Reach, Touch, WORDS_MAX, Way, Write};
+pub use write::{Kind, Part, Reach, Touch, WORDS_MAX, Way, Write, is_float_field};

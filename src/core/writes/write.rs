@@ -216,10 +216,7 @@ impl Write {
                     .extend(members.map(|member| touch(key, Part::Member(kind, member.clone()), way)));
                 return Some(());
             }
-            // So Redis 8 replicates `HINCRBYFLOAT`.
-            Form::Fields if words.len() == 7 && words[2] == "KEEPTTL" && words[3] == "FIELDS" => {
-                (Part::Member(Kind::Hash, words[5].clone()), Way::Replaces)
-            }
+            Form::Fields if is_float_field(words) => (Part::Member(Kind::Hash, words[5].clone()), Way::Replaces),
             Form::Elements(first) => {
                 self.repeated = Some(Repeated { first, step: 1 });
                 (Part::Whole, Way::Changes)
@@ -311,6 +308,11 @@ impl Write {
         let rests = self.words[first..].chunks((WORDS_MAX - first) / step * step);
         Some(rests.map(|rest| [&self.words[..first], rest].concat()).collect())
     }
+}
+
+/// Whether this is `HSETEX key KEEPTTL FIELDS 1 field value`: so Redis 8 replicates `HINCRBYFLOAT`.
+pub fn is_float_field(words: &[Bytes]) -> bool {
+    words.len() == 7 && words[0].eq_ignore_ascii_case(b"HSETEX") && words[2] == "KEEPTTL" && words[3] == "FIELDS"
 }
 
 fn is_zadd_option(word: &[u8]) -> bool {

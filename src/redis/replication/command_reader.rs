@@ -54,7 +54,7 @@ impl CommandReader {
         }
     }
 
-    /// A reader of all that Redis accepts from clients by default.
+    /// A reader of all that Redis accepts from clients by default. A word that is to be kept for long must be copied.
     pub fn for_any_size(next: u64) -> Self {
         let limits = Limits {
             bulk_bytes_max: 512 << 20,
@@ -63,7 +63,7 @@ impl CommandReader {
             ..COMMAND
         };
         Self {
-            decoder: Decoder::new(limits),
+            decoder: Decoder::for_stream(limits),
             ..Self::new(next, Some(0))
         }
     }

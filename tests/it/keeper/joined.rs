@@ -202,11 +202,14 @@ fn the_plan_names_what_cannot_be_joined() {
         while !check.is_finished() {
             regions.call(BJ, &["RPUSH", "queue", "job"]);
             regions.call(BJ, &["LPOP", "queue"]);
+            regions.call(BJ, &["SETRANGE", "film", "2000000", "end"]);
             std::thread::sleep(Duration::from_millis(20));
         }
         check.join().unwrap()
     });
     assert!(counted.0 == 2 && counted.1.contains("LPOP"), "{counted:?}");
+    assert!(counted.1.contains(" 1  keys above 10,000 elements"), "{counted:?}");
+    regions.call(BJ, &["DEL", "film"]);
 
     regions.expect(&["apply", &regions.save(&joined), "--fill", "carts-bj", "--yes"], 0, "");
     regions.wait_equal();

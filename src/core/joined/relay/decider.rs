@@ -10,7 +10,7 @@ use crate::core::joined::batch::Step;
 use crate::core::joined::mark::{Filling, Mark, Stamp};
 use crate::core::joined::signal::Signal;
 use crate::core::joined::start::shared_until;
-use crate::core::joined::touched::{Meeting, Touched, owned_entry};
+use crate::core::joined::touched::{Meeting, Name, Touched};
 use crate::core::joined::units::{Item, Unit};
 use crate::core::writes::{Part, Reach, Touch, Way, Write};
 
@@ -72,12 +72,8 @@ impl Relay {
                 }
             }
         }
-        for item in unit
-            .items
-            .into_iter()
-            .filter(|_| end > self.first[1].judged)
-            .collect::<Vec<_>>()
-        {
+        let is_unjudged = end > self.first[1].judged;
+        for item in unit.items.into_iter().filter(|_| is_unjudged) {
             match item {
                 // The follower may have lost these writes, or has them in another order.
                 Item::Write(write) if !is_own => write.keys().for_each(|key| self.unsettle(key)),
@@ -241,7 +237,9 @@ impl Relay {
         let mut keys = Vec::from_iter(write.keys());
         keys.dedup();
         let pieces = write.pieces().map_or(0, |pieces| pieces.len());
-        keys.into_iter().for_each(|key| *owned_entry(commands, key) += pieces);
+        for key in keys {
+            *commands.entry(Name::from_slice(key)).or_default() += pieces;
+        }
     }
 
     /// An expiry removes no key that lives on the follower: that one is given back.

@@ -1,6 +1,7 @@
 //! The follower's writes that have not come back in the decider's stream.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -24,7 +25,7 @@ pub(super) enum Author {
     FormerDecider,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) enum Outgoing {
     Write(Write, Author),
     Expiry(Bytes),
@@ -33,7 +34,7 @@ pub(super) enum Outgoing {
 }
 
 /// What the decider is to get of one unit.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Flight {
     pub(super) end: u64,
     /// The follower had the decider's writes up to this byte.
@@ -45,7 +46,7 @@ pub(super) struct Flight {
 
 #[derive(Debug, Default)]
 pub(super) struct Flights {
-    queue: VecDeque<Flight>,
+    queue: VecDeque<Arc<Flight>>,
     bytes: usize,
     pub(super) touched: Touched,
     /// The flights up to this byte have left the memory, and only their keys are known.
@@ -104,7 +105,7 @@ impl Flights {
             }
         }
         self.bytes += flight.bytes();
-        self.queue.push_back(flight);
+        self.queue.push_back(Arc::new(flight));
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -116,14 +117,14 @@ impl Flights {
         let mut linked = Vec::new();
         for flight in self.queue.drain(..) {
             self.spilled_to = flight.end;
-            for item in flight.items {
+            for item in &flight.items {
                 match item {
                     Outgoing::Write(write, _) => {
                         write.keys().for_each(|key| self.written.add(key));
                         linked.extend(write.keys().filter(|_| write.reach != Reach::Own).cloned());
                     }
-                    Outgoing::Expiry(key) => self.expired.add(&key),
-                    Outgoing::Unnoted(key) => self.written.add(&key),
+                    Outgoing::Expiry(key) => self.expired.add(key),
+                    Outgoing::Unnoted(key) => self.written.add(key),
                 }
             }
         }
@@ -174,7 +175,7 @@ impl Flights {
     }
 
     /// The flights in memory behind a byte.
-    pub(super) fn behind(&self, byte: u64) -> impl Iterator<Item = &Flight> {
+    pub(super) fn behind(&self, byte: u64) -> impl Iterator<Item = &Arc<Flight>> {
         self.queue
             .range(self.queue.partition_point(|flight| flight.end <= byte)..)
     }

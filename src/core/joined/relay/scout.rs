@@ -11,7 +11,7 @@ use crate::core::defects::{self, Mutation};
 use crate::core::joined::mark::Filling;
 use crate::core::joined::signal::Signal;
 use crate::core::joined::start::shared_until;
-use crate::core::joined::touched::Meeting;
+use crate::core::joined::touched::{Meeting, Name};
 use crate::core::joined::units::{Item, Unit};
 use crate::core::keepers::Ids;
 use crate::core::writes::{Part, Reach, Touch, Write};
@@ -40,7 +40,7 @@ pub(super) struct Straddled {
     /// The bytes of it that the decider has.
     pub(super) kept: std::ops::Range<u64>,
     /// How many commands for each key are among those. `None` if they cannot be read any more.
-    pub(super) commands: Option<BTreeMap<Bytes, usize>>,
+    pub(super) commands: Option<BTreeMap<Name, usize>>,
 }
 
 impl Classifier {
@@ -60,7 +60,8 @@ impl Classifier {
         // Of an unknown history nothing is sent again: the decider may have it.
         let mut is_lost = !is_kept && shared.is_some_and(|(shared, _)| shared.is_some());
         self.seen = shared.and_then(|(shared, _)| shared).unwrap_or(before);
-        let (mut items, mut doubted, mut own) = (Vec::new(), Vec::new(), None);
+        let (mut doubted, mut own) = (Vec::new(), None);
+        let mut items = Vec::with_capacity(if is_batch { 0 } else { unit.items.len() });
         for item in unit.items {
             let write = match item {
                 Item::Write(write) => write,

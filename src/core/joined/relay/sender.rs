@@ -1,6 +1,8 @@
 //! Sends the follower's writes to the decider. One that was held up waits until the decider's stream is read, and is dropped if the
 //! decider has a younger write to the same thing.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::flights::{Author, Flight, Outgoing};
@@ -62,7 +64,7 @@ impl Relay {
             if !self.is_current() && flight.items.iter().any(is_old) {
                 break;
             }
-            self.send_flight(&flight.clone());
+            self.send_flight(&Arc::clone(flight));
         }
         let pause_ms = if self.needs_echoes() { PROBE_MS } else { HEARTBEAT_MS };
         let is_due = self.now_ms.abs_diff(self.to_decider.sent_ms) >= pause_ms;
@@ -133,7 +135,7 @@ impl Relay {
         let Some(commands) = &mut straddled.commands else {
             return true;
         };
-        let left = commands.get_mut(&write.touches[0].key).filter(|left| **left > 0);
+        let left = commands.get_mut(&write.touches[0].key[..]).filter(|left| **left > 0);
         left.map(|left| *left -= 1).is_some()
     }
 

@@ -1,6 +1,6 @@
 -- Applies a batch of the other side's writes, if the mark has the stamp that the batch follows. Returns the time at its end.
--- KEYS: the mark. ARGV: that stamp, the new mark, a deadline, and the steps as batch.rs writes them.
-local try, call, pcall, tonumber, unpack, ARGV = pcall, redis.call, redis.pcall, tonumber, unpack, ARGV
+-- KEYS: the mark. ARGV: that stamp, the new mark, a deadline, and the steps as `Batch::arguments` writes them.
+local try, call, pcall, type, unpack, ARGV = pcall, redis.call, redis.pcall, type, unpack, ARGV
 local mark = call('GET', KEYS[1])
 if not mark or string.sub(mark, 1, #ARGV[1] + 1) ~= ARGV[1] .. ' ' then
   return redis.error_reply('GAP the mark is not the one that this relay wrote last')
@@ -14,26 +14,19 @@ if ARGV[3] ~= '0' and now() > tonumber(ARGV[3]) then
 end
 
 -- A command that is unknown or forbidden here refuses the batch before anything has changed.
-local at, last, checked, lacks_hsetex = 4, #ARGV, {}, false
-while at <= last do
-  local count = tonumber(ARGV[at])
-  if count then
-    if count < 0 then count = -count end
-    local name = ARGV[at + 1]
-    if not checked[name] then
-      local is_known, is_allowed = try(redis.acl_check_cmd, unpack(ARGV, at + 1, at + count))
-      if not is_known and name == 'HSETEX' and ARGV[at + 3] == 'KEEPTTL' and ARGV[at + 4] == 'FIELDS' then
-        -- So Redis 8 replicates HINCRBYFLOAT.
-        lacks_hsetex = true
-      elseif not is_known then
-        return redis.error_reply('ERR the other region has run a command that this instance does not know: ' .. name)
-      elseif not is_allowed then
-        return redis.error_reply('NOPERM the user may not run ' .. name)
-      end
-      checked[name] = is_known
+local forms, steps = unpack(cjson.decode(ARGV[4]))
+for _, form in ipairs(forms) do
+  local way, name, count, at = unpack(form)
+  if name ~= '' then
+    local is_known, is_allowed = try(redis.acl_check_cmd, name, unpack(ARGV, at, at + count - 1))
+    if not is_known and way == 'field' then
+      form[1] = 'plain field'
+    elseif not is_known then
+      return redis.error_reply('ERR the other region has run a command that this instance does not know: ' .. name)
+    elseif not is_allowed then
+      return redis.error_reply('NOPERM the user may not run ' .. name)
     end
   end
-  at = at + (count or 2) + 1
 end
 
 local function signal(text)
@@ -58,35 +51,30 @@ end
 
 -- The first write: an instance that is full, or takes no writes, refuses here or not at all.
 call('SET', KEYS[1], ARGV[2])
-at = 4
-while at <= last do
-  local step = ARGV[at]
-  local count = tonumber(step)
-  if count then
-    local is_timed = count < 0
-    if is_timed then count = -count end
+local at = 5
+for step = 1, #steps do
+  local form = forms[steps[step]]
+  local way, name, key, last = form[1], form[2], ARGV[at], at + form[3] - 1
+  if name ~= '' then
     local reply
-    if lacks_hsetex and ARGV[at + 1] == 'HSETEX' then
-      reply = pcall('HSET', ARGV[at + 2], unpack(ARGV, at + 6, at + count))
+    if way == 'plain field' then
+      reply = pcall('HSET', key, ARGV[last - 1], ARGV[last])
     else
-      reply = pcall(unpack(ARGV, at + 1, at + count))
+      reply = pcall(name, unpack(ARGV, at, last))
     end
     if type(reply) == 'table' and reply.err then
-      local has_subcommand = string.upper(ARGV[at + 1]) == 'XGROUP' or string.upper(ARGV[at + 1]) == 'BITOP'
-      signal('x' .. ARGV[at + (has_subcommand and 3 or 2)])
-    elseif is_timed and reply and reply ~= 0 and call('EXISTS', ARGV[at + 2]) == 0 then
-      signal('g' .. ARGV[at + 2])
+      local has_subcommand = string.upper(name) == 'XGROUP' or string.upper(name) == 'BITOP'
+      signal('x' .. (has_subcommand and ARGV[at + 1] or key))
+    elseif way == 'timed' and reply and reply ~= 0 and call('EXISTS', key) == 0 then
+      signal('g' .. key)
     end
+  elseif way == 'probe' then
+    if call('EXISTS', key) == 1 then signal('x' .. key) end
+  elseif way == 'give back' or call('PEXPIRETIME', key) > 0 then
+    give_back(key, ARGV[last])
   else
-    local key = ARGV[at + 1]
-    if step == 'p' then
-      if call('EXISTS', key) == 1 then signal('x' .. key) end
-    elseif step == 'g' or call('PEXPIRETIME', key) > 0 then
-      give_back(key, ARGV[at + 2])
-    else
-      call('DEL', key)
-    end
+    call('DEL', key)
   end
-  at = at + (count or 2) + 1
+  at = last + 1
 end
 return now()

@@ -1,20 +1,16 @@
-#!lua flags=allow-oom
 -- Reads keys, and publishes a fence at the place of the stream that their values belong to.
 -- KEYS: the mark. ARGV: the relay, the fence, the most elements and bytes of a key or 0 for any, the most bytes of the reply, the keys.
 -- Returns for each key 0 if it is absent, its dump and time, or 1 with its elements and bytes. Keys behind a full reply are left out.
-local call = redis.call
 local mark = call('GET', KEYS[1])
 if not mark or string.sub(mark, 1, #ARGV[1] + 1) ~= ARGV[1] .. ':' then
   return redis.error_reply('GAP another relay has claimed this side')
 end
-local counts = { hash = 'HLEN', list = 'LLEN', set = 'SCARD', zset = 'ZCARD', stream = 'XLEN' }
 local elements_max, bytes_max, room, values = tonumber(ARGV[3]), tonumber(ARGV[4]), tonumber(ARGV[5]), {}
 for at = 6, #ARGV do
   local key = ARGV[at]
   local kind, value = call('TYPE', key).ok, 0
   if kind ~= 'none' then
-    local elements = counts[kind] and call(counts[kind], key) or 1
-    local bytes = kind == 'string' and call('STRLEN', key) or call('MEMORY', 'USAGE', key)
+    local elements, bytes = size_of(key, kind)
     if elements_max > 0 and (elements > elements_max or bytes > bytes_max) then
       value = { 1, elements, bytes }
     else
