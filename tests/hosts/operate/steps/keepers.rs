@@ -52,10 +52,10 @@ pub(super) fn fill(run: &mut Run) {
     run.meanwhile();
     // It may have lost its data meanwhile, and has room again.
     run.fleet.keepers[keeper].disk.fill();
-    if !run.fleet.nodes.iter().any(|node| look(node.address()).is_some()) {
-        // All nodes are being replaced: nobody can say anything.
-        return run.fleet.keepers[keeper].disk.make_room();
-    }
+    let has_leader = |run: &Run| {
+        let mut glances = run.fleet.nodes.iter().filter_map(|node| look(node.address()));
+        glances.any(|glance| glance.status["health"] != "unknown")
+    };
     let what = format!("keeper {address}");
     let reported = |run: &Run| {
         within(REPORTED, || {
@@ -66,14 +66,18 @@ pub(super) fn fill(run: &mut Run) {
             })
         })
     };
-    // While no node assigns groups to it, it has nothing to write.
-    let named = reported(run).or_else(|| {
+    let mut named = has_leader(run).then(|| reported(run)).flatten();
+    // Without a majority no node hears keepers, until an outer step has ended.
+    if named.is_none() && has_leader(run) {
+        // While no node assigns groups to it, it has nothing to write.
         _ = settle(run);
-        reported(run)
-    });
-    match named {
-        Some(line) => run.say(format!("after {} ms the status has: {}", ms() - began, line.trim())),
-        None => run.violate(format!("the disk of {name} is full, and the status does not say so")),
+        named = reported(run);
+        if named.is_none() {
+            run.violate(format!("the disk of {name} is full, and the status does not say so"));
+        }
+    }
+    if let Some(line) = named {
+        run.say(format!("after {} ms the status has: {}", ms() - began, line.trim()));
     }
     run.fleet.keepers[keeper].disk.make_room();
 }
