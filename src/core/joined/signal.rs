@@ -30,6 +30,10 @@ pub enum Signal {
     },
     /// A key is not as the other side has it: it lives here, or a command on it has failed.
     Differs(Bytes),
+    /// A write of the follower has failed on the decider, so that a copy will undo it.
+    Failed(Vec<Bytes>),
+    /// No script may run the command with this name.
+    Unfit(Bytes),
     /// The time that a command gave a key had passed.
     Gone(Bytes),
     /// The writes up to [`Signal::End`] count as those of a client. They lose against the writes of the decider behind the byte `basis`
@@ -54,6 +58,8 @@ impl Signal {
         };
         Some(match text.first()? {
             b'x' => Self::Differs(key()),
+            b'r' => Self::Failed(counted_words(key())?),
+            b'u' => Self::Unfit(key()),
             b'g' => Self::Gone(key()),
             b'd' => Self::Deleted(key()),
             b'e' => Self::End,
@@ -77,6 +83,11 @@ impl Signal {
         let with_key = |letter: &[u8], key: &[u8]| [letter, key].concat().into();
         match self {
             Self::Differs(key) => with_key(b"x", key),
+            Self::Failed(words) => {
+                let counted = |word: &Bytes| [format!("{} ", word.len()).as_bytes(), word].concat();
+                with_key(b"r", &Vec::from_iter(words.iter().flat_map(counted)))
+            }
+            Self::Unfit(name) => with_key(b"u", name),
             Self::Gone(key) => with_key(b"g", key),
             Self::Deleted(key) => with_key(b"d", key),
             Self::End => Bytes::from_static(b"e"),
@@ -100,5 +111,31 @@ impl Signal {
             Bytes::from_static(CHANNEL.as_bytes()),
             self.text(),
         ]
+    }
+}
+
+/// Reads words that each have their length and a space before them.
+fn counted_words(mut text: Bytes) -> Option<Vec<Bytes>> {
+    let mut words = Vec::new();
+    while words.is_empty() || !text.is_empty() {
+        let digits = text.split_to(text.iter().position(|byte| *byte == b' ')? + 1);
+        let length: usize = std::str::from_utf8(&digits).ok()?.trim_end().parse().ok()?;
+        words.push((length <= text.len()).then(|| text.split_to(length))?);
+    }
+    Some(words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_write_keeps_its_words() {
+        let failed = Signal::Failed(["HSET", "3 k", "", "v"].map(Bytes::from).into());
+        assert_eq!(failed.text(), "r4 HSET3 3 k0 1 v");
+        assert_eq!(Signal::parse(&failed.text()), Some(failed));
+        for other in ["r", "r4 HSE", "r4 HSET3", "rx y"] {
+            assert_eq!(Signal::parse(&other.into()), None, "{other}");
+        }
     }
 }

@@ -98,7 +98,7 @@ fn joined(text: &mut Exposition, rows: &[JoinedRow]) {
         "Writes that were passed on.",
         |row| row.report.writes,
     );
-    let help = "Writes that have lost against younger ones.";
+    let help = "Writes that have lost against younger ones, or have failed in the deciding region.";
     put("cfgserver_joined_outdated_writes_total", Kind::Counter, help, |row| {
         row.report.lost.iter().map(|lost| lost.writes).sum()
     });

@@ -118,10 +118,7 @@ fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
         .map(|lost| lost.writes)
         .sum();
     if lost > 0 {
-        let text = format!(
-            "{} lost against younger ones of the other region: cfgserver lost",
-            count(lost, "write")
-        );
+        let text = format!("{} lost against the other region: cfgserver lost", count(lost, "write"));
         found.push(finding(row, "joined-outdated", text, ""));
     }
     if !report.unfit.is_empty() {

@@ -272,7 +272,7 @@ fn details(row: &JoinedRow) -> String {
     if lost > 0 {
         _ = writeln!(
             text,
-            "\n{} lost against younger ones: cfgserver lost",
+            "\n{} lost against the other region: cfgserver lost",
             count(lost, "write")
         );
     }

@@ -93,7 +93,7 @@ fn outdated_line(lost: &OutdatedWrites) -> String {
     } else {
         format!("; not all: {fault}")
     };
-    format!("{writes} lost against younger ones of the other region, saved by keeper {keeper} in {file}{fault}")
+    format!("{writes} lost against the other region, saved by keeper {keeper} in {file}{fault}")
 }
 
 fn say_outdated(all: &[OutdatedWrites]) -> u8 {

@@ -86,6 +86,8 @@ impl Relay {
                     }
                 }
                 Item::Signal(Signal::Differs(key) | Signal::Deleted(key)) => self.unsettle(&key),
+                Item::Signal(Signal::Failed(words)) => self.orders.push(Order::Save(Side::Follower, words)),
+                Item::Signal(Signal::Unfit(name)) => self.count_unfit(&name),
                 Item::Names(names) => names.iter().for_each(|key| self.unsettle(key)),
                 _ => {}
             }

@@ -53,7 +53,7 @@ pub enum Order {
     Apply(Side, Batch),
     /// To the decider.
     Ask(Question),
-    /// A write has lost against a younger one. It is saved before later orders are carried out.
+    /// A write has lost against a younger one, or has failed on the decider. It is saved before later orders are carried out.
     Save(Side, Vec<Bytes>),
 }
 

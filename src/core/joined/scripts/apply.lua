@@ -49,6 +49,15 @@ local function give_back(key, basis)
   signal('e')
 end
 
+-- The follower has acknowledged a write that fails on the decider. The relay saves it.
+local function report_failure(name, first, last, why)
+  local parts = { 'r', #name, ' ', name }
+  for at = first, last do parts[#parts + 1] = #ARGV[at] .. ' ' .. ARGV[at] end
+  signal(table.concat(parts))
+  if string.find(why, 'not allowed from script', 1, true) then signal('u' .. name) end
+end
+local decides = string.find(ARGV[2], ' decides ', 1, true)
+
 -- The first write: an instance that is full, or takes no writes, refuses here or not at all.
 call('SET', KEYS[1], ARGV[2])
 local at = 5
@@ -65,6 +74,7 @@ for step = 1, #steps do
     if type(reply) == 'table' and reply.err then
       local has_subcommand = string.upper(name) == 'XGROUP' or string.upper(name) == 'BITOP'
       signal('x' .. (has_subcommand and ARGV[at + 1] or key))
+      if decides then report_failure(name, at, last, reply.err) end
     elseif way == 'timed' and reply and reply ~= 0 and call('EXISTS', key) == 0 then
       signal('g' .. key)
     end

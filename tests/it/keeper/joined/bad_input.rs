@@ -102,6 +102,21 @@ fn a_big_key_that_differs_is_named_and_copied_on_request() {
     regions.wait_equal();
 }
 
+#[test]
+fn a_write_that_fails_in_the_deciding_region_is_saved() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = joined(&lab);
+    regions.wait_running();
+    regions.cut();
+    regions.call(BJ, &["RPUSH", "mixed", "bj"]);
+    regions.call(NJ, &["SADD", "mixed", "from nj"]);
+    regions.mend();
+    assert_eq!(regions.wait_equal(), 1);
+    wait_until("it is counted", FAILOVER, || regions.row()["lost"][0]["writes"] == 1);
+    let saved = std::fs::read_to_string(regions.row()["lost"][0]["file"].as_str().unwrap()).unwrap();
+    assert_eq!(saved, "*3\r\n$4\r\nSADD\r\n$5\r\nmixed\r\n$7\r\nfrom nj\r\n");
+}
+
 /// Redis 8 replicates `HINCRBYFLOAT` as a command that Redis 7 does not have.
 #[test]
 fn writes_cross_while_one_region_is_upgraded() {
