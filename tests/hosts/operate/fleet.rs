@@ -298,6 +298,11 @@ impl Fleet {
         self.nodes.iter().find_map(|node| published_by(node, group))
     }
 
+    /// Whether all nodes that reply name the same primary. One that is cut off may name a former one.
+    pub(crate) fn is_agreed(&self, group: &str) -> bool {
+        BTreeSet::from_iter(self.nodes.iter().filter_map(|node| published_by(node, group))).len() == 1
+    }
+
     /// The member that is published as the primary of a group.
     pub(crate) fn primary(&self, group: usize) -> Option<usize> {
         let group = &self.groups[group];
