@@ -128,8 +128,12 @@ pub(super) fn second_primary(run: &mut Run) {
             *run.books.by_hand.entry(group).or_default() += written;
         }
     } else if is_primary && run.fleet.published(&run.fleet.groups[group].name) == Some(published) {
-        let glance = run.fleet.nodes.iter().find_map(|node| look(node.address()));
-        if !glance.is_some_and(|glance| glance.problems().contains(&replica.to_string())) {
+        // A node that is cut off from the replica cannot know.
+        let glances = Vec::from_iter(run.fleet.nodes.iter().filter_map(|node| look(node.address())));
+        if !glances
+            .iter()
+            .any(|glance| glance.problems().contains(&replica.to_string()))
+        {
             run.violate(format!("{replica} is a second primary, and the status does not say so"));
         }
         if let Some(server) = run.fleet.server(replica) {
