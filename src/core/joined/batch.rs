@@ -139,7 +139,7 @@ impl Batch {
 
     /// The arguments of [`APPLY_SCRIPT`]. Behind `deadline_ms`, by the clock of the instance, the batch is refused; 0 is never.
     ///
-    /// Each argument costs the instance a tenth of a write. So steps of one [`Form`] name it once, in a JSON text: the forms, each with the
+    /// Each argument costs the instance time. So steps of one form name it once, in a JSON text: the forms, each with the
     /// place of its first words among the arguments, and the number of the form of each step.
     pub fn arguments(self, deadline_ms: u64) -> Vec<Bytes> {
         let mut all = vec![
