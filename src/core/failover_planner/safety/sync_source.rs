@@ -29,6 +29,11 @@ pub(in crate::core::failover_planner) fn has_lost_data(group: &Group, primary: &
     primary.keys == 0 && others_have && !copier.is_some_and(|copier| has_all_sent_data(primary, copier))
 }
 
+/// Whether an instance has keys, and the primary has lost all of its own.
+pub(in crate::core::failover_planner) fn has_keys_alone(group: &Group, primary: &Facts, instance: &Facts) -> bool {
+    instance.keys > 0 && has_lost_data(group, primary, Some(instance))
+}
+
 /// Whether an instance gets no order to follow because it has keys and the primary has none. An operator has to decide.
 pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
     let Some(facts) = seen.get(&address).and_then(|sighting| sighting.facts.as_deref()) else {
@@ -44,8 +49,8 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
         .get(&address)
         .is_some_and(|member| member.quarantine.is_none());
     let is_at_rest = group.failover.is_none() && group.outage.is_none() && !facts.is_receiving() && !facts.is_copying();
-    let has_keys = address != group.primary && facts.keys > 0;
-    is_trusted && is_at_rest && has_keys && primary.is_some_and(|primary| has_lost_data(group, primary, Some(facts)))
+    let is_alone = address != group.primary && primary.is_some_and(|primary| has_keys_alone(group, primary, facts));
+    is_trusted && is_at_rest && is_alone
 }
 
 /// Whether the instance was to join the group empty, and has got data since. That was never the group's.

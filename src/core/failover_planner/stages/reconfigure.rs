@@ -7,7 +7,7 @@ use crate::core::failover_planner::candidates::release::needs_upgrade;
 use crate::core::failover_planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::core::failover_planner::safety::identity::{group_lineage, same_replid};
 use crate::core::failover_planner::safety::old_snapshot;
-use crate::core::failover_planner::safety::sync_source::has_lost_data;
+use crate::core::failover_planner::safety::sync_source::has_keys_alone;
 use crate::core::failover_planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
 use crate::core::failover_planner::{Order, OrderFault, record_members, same_process};
 use crate::core::model::{Address, Age, Facts, Failover, FailoverKind, Instant, Mode, ReconfStep, Role, Stage};
@@ -130,7 +130,7 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
 /// Whether a member has keys, and the new primary has none.
 fn has_the_only_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
     let both = builder.facts(builder.group.primary).zip(builder.facts(address));
-    both.is_some_and(|((primary, _), (own, _))| own.keys > 0 && has_lost_data(builder.group, &primary, Some(&own)))
+    both.is_some_and(|((primary, _), (own, _))| has_keys_alone(builder.group, &primary, &own))
 }
 
 /// Whether this is the old primary of a coordinated failover.
