@@ -49,7 +49,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         // Another one may take over when it has been back for long enough.
         let replicas = builder.group.replicas().map(|(address, _)| *address);
         let back = replicas.filter(|one| builder.sees_up(*one) && back_for(builder, *one) < AWAY_MS);
-        let settled = back.filter_map(|one| Some(builder.memory.down_at.get(&one)?.plus(AWAY_MS)));
+        let settled = back.filter_map(|one| Some(builder.memory.came_back_at(one)?.plus(AWAY_MS)));
         if let Some(settled) = settled.min() {
             builder.wake_by(settled);
         }
@@ -137,8 +137,8 @@ fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
 
 /// For how long a member has not been Down.
 fn back_for(builder: &PlanBuilder<'_>, address: Address) -> Age {
-    let down_at = builder.memory.down_at.get(&address);
-    down_at.map_or(Age::MAX, |at| builder.now.since(*at))
+    let back_at = builder.memory.back_at.get(&address);
+    back_at.map_or(Age::MAX, |at| at.map_or(0, |at| builder.now.since(at)))
 }
 
 /// Whether a copy of this replica can be loaded by the others there. One that cannot loses its data, and asks again at once.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::core::detection::Judgement;
 use crate::core::failover_planner::candidates::selection::{Purpose, Selection, select};
+use crate::core::failover_planner::safety::returning_link::awaits_primary_until;
 use crate::core::failover_planner::{HeldBack, Memory, Scene, has_the_only_keys, held_back};
 use crate::core::model::{
     Abort, Address, Age, Failover, Fault, Instant, LeftAlone, LostWrites, NodeId, ReconfStep, Role, Stage, Switch,
@@ -128,6 +129,7 @@ fn next_attempt(scene: &Scene<'_>, memory: &Memory, selection: &Selection, now: 
         return "after the failover in progress".to_owned();
     }
     let left = |held: &HeldBack| held.left_ms(scene.times).map(span);
+    let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(scene, memory, *candidate, now);
     match held(scene, selection) {
         Some(HeldBack::LeftAlone(LeftAlone::Observed)) => format!(
             "never in mode observe; SENTINEL SET {} mode manage ends that",
@@ -144,7 +146,13 @@ fn next_attempt(scene: &Scene<'_>, memory: &Memory, selection: &Selection, now: 
         _ if !scene.outage_agreed() => {
             format!("when the quorum of {} nodes sees the primary down", group.config.quorum)
         }
-        _ if selection.chosen.is_some() => "at once".to_owned(),
+        _ if selection.chosen.is_some() => match selection.chosen.as_ref().and_then(awaits) {
+            Some(until) => format!(
+                "in {}, unless the primary comes back into sight as its replica did",
+                span(until.since(now))
+            ),
+            None => "at once".to_owned(),
+        },
         _ => match memory
             .failed_candidates
             .values()

@@ -65,8 +65,8 @@ pub struct Memory {
     pub(super) keeper_refused_at: BTreeMap<Address, Instant>,
     /// When replicas were sent back to the primary, because they could not connect to their bridge.
     pub(super) bridge_refused_at: BTreeMap<Address, Instant>,
-    /// When members were seen Down last.
-    pub(super) down_at: BTreeMap<Address, Instant>,
+    /// Members that were seen Down, and since when they are not any more.
+    pub(super) back_at: BTreeMap<Address, Option<Instant>>,
     /// Candidates that failed, which are left out for a while.
     pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
     /// The last switch, and when this leader first saw it.

@@ -122,9 +122,9 @@ fn a_bridge_is_not_replaced_by_one_that_was_away_as_well() {
     fleet.seen.get_mut(&BRIDGE).unwrap().verdict = Verdict::Down {
         since: NOW.minus(AWAY_MS),
     };
-    fleet.memory.down_at.insert(OTHER, NOW.minus(AWAY_MS - 1));
+    fleet.memory.back_at.insert(OTHER, Some(NOW.minus(AWAY_MS - 1)));
     assert_eq!(fleet.proposed(), None);
-    fleet.memory.down_at.insert(OTHER, NOW.minus(AWAY_MS));
+    fleet.memory.back_at.insert(OTHER, Some(NOW.minus(AWAY_MS)));
     assert_eq!(fleet.proposed(), Some(vec![OTHER]));
 }
 

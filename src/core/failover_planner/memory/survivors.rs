@@ -36,10 +36,19 @@ impl Memory {
     }
 
     pub(super) fn observe_down(&mut self, scene: &Scene<'_>, now: Instant) {
-        let down = scene.sightings.iter().filter(|(_, seen)| seen.verdict.is_down());
-        self.down_at.extend(down.map(|(address, _)| (*address, now)));
-        self.down_at
-            .retain(|address, _| scene.group.members.contains_key(address));
+        let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
+        let members = &scene.group.members;
+        self.back_at.retain(|address, _| members.contains_key(address));
+        for back_at in self.back_at.values_mut() {
+            back_at.get_or_insert(now);
+        }
+        let down = members.keys().filter(|address| is_down(address));
+        self.back_at.extend(down.map(|address| (*address, None)));
+    }
+
+    /// When a member came back into sight; `None` if it is Down, or never was.
+    pub(in crate::core::failover_planner) fn came_back_at(&self, address: Address) -> Option<Instant> {
+        *self.back_at.get(&address)?
     }
 
     /// Whether an instance that is down may be back soon after the primary, which came back at `returned_at`: it was lost with the

@@ -6,5 +6,6 @@ pub(super) mod identity;
 pub(super) mod old_snapshot;
 pub(super) mod order_guard;
 pub(in crate::core) mod promoted_abroad;
+pub(super) mod returning_link;
 pub(super) mod stranger;
 pub(super) mod sync_source;

@@ -7,6 +7,7 @@ use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::brake;
 use crate::core::failover_planner::safety::emptied_primary::{self, Emptied};
 use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::safety::returning_link::awaits_primary_until;
 use crate::core::failover_planner::{
     Action, Order, after_restore, bridges, host_names, keepers, leader_handover, maintenance, proven, record_members,
     reinstate, repair, same_process,
@@ -154,6 +155,12 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         return;
     }
     let selection = select(builder.scene, builder.memory, Purpose::Outage, builder.now);
+    let awaits = |(candidate, _): &(Address, RunId)| {
+        awaits_primary_until(builder.scene, builder.memory, *candidate, builder.now)
+    };
+    if let Some(until) = selection.chosen.as_ref().and_then(awaits) {
+        return builder.wake_by(until);
+    }
     let chosen = selection.chosen.clone().or_else(|| reinstate::demoted_primary(builder));
     if let Some((candidate, run_id)) = chosen {
         return open(builder, FailoverKind::Automatic, candidate, run_id);
