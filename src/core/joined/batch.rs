@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::mark::{Mark, Stamp};
+use crate::core::resp::request;
 use crate::core::writes::is_float_field;
 
 /// Runs the steps of a [`Batch`].
@@ -31,6 +32,11 @@ pub const PERMISSIONS_SCRIPT: &str = include_str!("scripts/permissions.lua");
 /// A larger key is not copied by itself: `DUMP` and `RESTORE` would block both primaries.
 pub const BIG_ELEMENTS: u64 = 10_000;
 pub const BIG_BYTES: u64 = 1 << 20;
+
+/// The first words of a request for a script that is told which keys are big. The keys follow.
+pub fn script_with_limits(script: &str) -> Vec<Bytes> {
+    request(["EVAL", script, "0", &BIG_ELEMENTS.to_string(), &BIG_BYTES.to_string()])
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {

@@ -28,7 +28,7 @@ mod units;
 
 pub use batch::{
     APPLY_SCRIPT, BIG_BYTES, BIG_ELEMENTS, BIG_SCRIPT, Batch, CLAIM_SCRIPT, COPY_SCRIPT, DIGEST_SCRIPT,
-    PERMISSIONS_SCRIPT, Question, Step, Value,
+    PERMISSIONS_SCRIPT, Question, Step, Value, script_with_limits,
 };
 pub use mark::{Filling, MARK_PREFIX, Mark, Stamp, UNSETTLED, is_own_key};
 pub use noter::{NOTE_EVERY_MS, Noter, has_expired_events};

@@ -11,10 +11,10 @@ use super::super::kept::Kept;
 use super::notes::head;
 use super::primary::REPLY_LIMIT;
 use super::streams::OwnFeed;
-use crate::core::joined::{BIG_BYTES, BIG_ELEMENTS, BIG_KEYS, BIG_SCRIPT, Item, Units, unfit};
+use crate::core::joined::{BIG_KEYS, BIG_SCRIPT, Item, Units, script_with_limits, unfit};
 use crate::core::keepers::{CheckReport, CheckedGroup};
 use crate::core::model::{Age, Timestamp};
-use crate::core::resp::{Reply, request};
+use crate::core::resp::Reply;
 use crate::platform::lock;
 use crate::redis::{Link, Target};
 
@@ -43,13 +43,7 @@ impl Sample {
 
     /// How many of the next keys are big. A user who may not run scripts gets 0: the plan names that.
     async fn count_big(&mut self, link: &mut Link) -> anyhow::Result<u64> {
-        let mut words = request([
-            "EVAL",
-            BIG_SCRIPT,
-            "0",
-            &BIG_ELEMENTS.to_string(),
-            &BIG_BYTES.to_string(),
-        ]);
+        let mut words = script_with_limits(BIG_SCRIPT);
         words.append(&mut self.next);
         Ok(match link.call(&[words], REPLY_LIMIT).await?.pop() {
             Some(Reply::Integer(big)) => big.unsigned_abs(),

@@ -10,7 +10,7 @@ use super::Halt;
 use super::outdated::save;
 use super::primary::{FIRST_CURSOR, LONG_LIMIT, Primary, bulks, word};
 use super::relay::{Session, Shared};
-use crate::core::joined::{BIG_BYTES, BIG_ELEMENTS, DIGEST_SCRIPT, Filling, Relay, Value, is_own_key};
+use crate::core::joined::{DIGEST_SCRIPT, Filling, Relay, Value, is_own_key, script_with_limits};
 use crate::core::model::Age;
 use crate::core::resp::{Reply, request};
 use crate::platform::lock;
@@ -229,13 +229,7 @@ async fn by_digests(both: &mut Both, keys: &[Bytes], counts: impl Fn([&Bytes; 2]
 }
 
 async fn digests(primary: &mut Primary, keys: &[Bytes]) -> Result<Vec<Bytes>, Halt> {
-    let first = request([
-        "EVAL",
-        DIGEST_SCRIPT,
-        "0",
-        &BIG_ELEMENTS.to_string(),
-        &BIG_BYTES.to_string(),
-    ]);
+    let first = script_with_limits(DIGEST_SCRIPT);
     let mut all = Vec::new();
     // The script ends early when it has worked for long.
     while all.len() < keys.len() {
