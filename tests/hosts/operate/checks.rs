@@ -9,6 +9,7 @@ use super::design::SPLIT_POOL;
 use super::fleet::{Fleet, Group};
 use super::joined;
 use super::losses::Losses;
+use super::remedies;
 use super::run::{Excuses, REPLICATED_MS, Run};
 use super::shards::Shards;
 use crate::client::Value;
@@ -272,123 +273,25 @@ fn complain(name: &str, missing: &[&Write]) -> Option<String> {
     ))
 }
 
-/// Instances write a snapshot every five minutes.
-const SNAPSHOT_MS_MAX: u64 = 360_000;
-const READING_MS: u64 = 1_000;
-
 /// Waits until all is well; returns what still is not.
 pub(crate) fn settle(run: &mut Run) -> Result<(), String> {
-    let (fleet, clients, since) = (&mut run.fleet, &run.clients, ms());
+    let since = ms();
     let mut complaint = String::new();
-    let well = within(WELL, || match complaint_of(fleet, clients, since) {
+    let well = within(WELL, || match complaint_of(&mut run.fleet, &run.clients, since) {
         Some(text) => {
-            look_after(fleet, &text);
-            run.books
-                .forgiven
-                .keys()
-                .for_each(|group| take_only_keys(fleet, *group, &text));
-            if run.restored_at.is_some_and(|at| since < at + SNAPSHOT_MS_MAX) {
-                take_back_forgotten(fleet, &text);
-            }
+            remedies::apply(run, &text);
             complaint = text;
             None
         }
         None => {
             // A primary that has just come back looks well until it is known with which data.
             last(STILL_MS);
-            complaint_of(fleet, clients, since).is_none().then_some(())
+            complaint_of(&mut run.fleet, &run.clients, since)
+                .is_none()
+                .then_some(())
         }
     });
     well.ok_or(complaint)
-}
-
-/// A group has lost all its data, and clients have written to its former primary since: the status leaves that to a person.
-fn take_only_keys(fleet: &Fleet, group: usize, complaint: &str) {
-    let name = &fleet.groups[group].name;
-    let stray = complaint
-        .strip_prefix(&format!("{name}: "))
-        .and_then(|rest| rest.split_once(" is a master"));
-    if let Some((address, _)) = stray.filter(|_| fleet.command(&["status", "--json"]).output.contains("\"only-keys\""))
-    {
-        fleet.command(&["failover", name, "--allow-old-data", "--to", address]);
-    }
-}
-
-/// A former primary starts with a snapshot from between a backup and its restore. No node knows that replication id any more, so it counts
-/// as a server of others, and the status has the command for an operator who knows better.
-fn take_back_forgotten(fleet: &mut Fleet, complaint: &str) {
-    let Some((name, stray)) = complaint
-        .split_once(" is a master")
-        .and_then(|(both, _)| both.split_once(": "))
-    else {
-        return;
-    };
-    let Ok(address) = stray.parse::<std::net::SocketAddr>() else {
-        return;
-    };
-    let status = fleet.command(&["status", name]).output;
-    let command = format!("redis-cli -h {} -p {} REPLICAOF ", address.ip(), address.port());
-    if let Some(((_, primary), server)) = status.split_once(&command).zip(fleet.server(address)) {
-        let primary = primary.split_whitespace().take(2);
-        server.call(&Vec::from_iter(["REPLICAOF"].into_iter().chain(primary)));
-    }
-}
-
-/// Does what a supervisor and an operator do meanwhile: starts instances that have ended by themselves, and upgrades those that only
-/// that cures, because a newer release leads by its data, or is to lead. The status names the ones that run. One that had begun to copy
-/// the newer release cannot load its snapshot, and does not start any more. Spreads the primaries if the status asks for it.
-pub(crate) fn look_after(fleet: &mut Fleet, complaint: &str) {
-    if complaint.contains("cfgserver balance") {
-        fleet.command(&["balance", "--yes"]);
-    }
-    if complaint.contains("--fill") {
-        fleet.command(&["joined", joined::NAME, "--fill", joined::POOLS[1], "--yes"]);
-    }
-    fleet.launch_joined();
-    for name in fleet
-        .shards
-        .iter()
-        .map(|shards| shards.name)
-        .filter(|name| complaint.contains(name) || complaint.contains("redis clusters"))
-    {
-        let status = fleet.command(&["status", name]).said();
-        if status.contains("redis-cluster close") {
-            fleet.command(&["redis-cluster", "close", name, "--yes"]);
-        }
-        if status.contains("To go on: cfgserver changes") {
-            fleet.command(&["changes", "resume", name]);
-        }
-    }
-    let complaint = &with_details(fleet, complaint);
-    for group in &mut fleet.groups {
-        let newest = group.members.iter().map(|member| member.release).max();
-        for member in &mut group.members {
-            let is_cured = complaint.contains("its upgrade cures that")
-                && complaint.contains(&format!("{} runs ", member.address));
-            if is_cured || complaint.contains(&format!("upgrade {} first", member.address)) {
-                member.stop();
-            } else if member.process.is_running() {
-                continue;
-            }
-            member.release = newest.unwrap_or(member.release);
-            member.start(&fleet.programs);
-        }
-    }
-}
-
-/// A complaint with what the commands print that it names: those that show more of a group.
-fn with_details(fleet: &Fleet, complaint: &str) -> String {
-    let named = complaint.split("cfgserver status ").skip(1);
-    let names = named.filter_map(|rest| rest.split([';', ' ', '"', '|']).next());
-    let names: BTreeSet<&str> = names
-        .filter(|name| !name.is_empty() && !name.starts_with('-'))
-        .collect();
-    if !names.is_empty() {
-        // People read slowly.
-        last(READING_MS);
-    }
-    let details = names.into_iter().map(|name| fleet.command(&["status", name]).said());
-    details.fold(complaint.to_owned(), |all, more| all + " | " + &more)
 }
 
 /// The acknowledged writes that the published primary lacks; `None` if it cannot be read.

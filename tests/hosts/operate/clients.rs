@@ -53,6 +53,15 @@ impl Glance {
             || rows("problems").iter().any(|row| in_names(row) || in_words(row))
     }
 
+    /// The instances that have a kind of problem.
+    pub(crate) fn instances(&self, kind: &str) -> Vec<SocketAddr> {
+        let problems = self.status["problems"].as_array().into_iter().flatten();
+        let names = problems
+            .filter(|row| row["kind"] == kind)
+            .filter_map(|row| row["names"].as_array());
+        names.flatten().filter_map(|name| name.as_str()?.parse().ok()).collect()
+    }
+
     /// What needs attention, in one line.
     pub(crate) fn problems(&self) -> String {
         let problems = self.status["problems"].as_array().cloned().unwrap_or_default();

@@ -293,14 +293,14 @@ impl Fleet {
 
     // ---- who is who
 
-    /// The address that the first node that replies publishes for a group.
+    /// The primary of a group by the node that knows its last switch. One that is cut off, or was stopped, may name a former one.
     pub(crate) fn published(&self, group: &str) -> Option<SocketAddr> {
-        self.nodes.iter().find_map(|node| published_by(node, group))
-    }
-
-    /// Whether all nodes that reply name the same primary. One that is cut off may name a former one.
-    pub(crate) fn is_agreed(&self, group: &str) -> bool {
-        BTreeSet::from_iter(self.nodes.iter().filter_map(|node| published_by(node, group))).len() == 1
+        let known = |node: &Node| {
+            let reply = node.call(&["SENTINEL", "MASTER", group])?;
+            let address = SocketAddr::new(reply.field("ip")?.parse().ok()?, reply.field("port")?.parse().ok()?);
+            Some((reply.field("config-epoch")?.parse::<u64>().ok()?, address))
+        };
+        self.nodes.iter().filter_map(known).max().map(|(_, address)| address)
     }
 
     /// The member that is published as the primary of a group.

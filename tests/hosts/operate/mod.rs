@@ -18,6 +18,7 @@ mod options;
 mod proxies;
 mod proxy_starts;
 mod releases;
+mod remedies;
 mod run;
 mod server;
 mod shards;

@@ -53,12 +53,16 @@ pub(crate) struct Run {
 pub(crate) struct Excuses {
     /// Groups that may lose what was written from a moment on.
     pub(crate) forgiven: BTreeMap<usize, u64>,
-    /// Primaries that came back with less data, and when: what clients wrote there since is lost with the role.
+    /// Primaries that came back with less data or that the operator gave up, and since when what clients wrote there is lost with the role.
     pub(crate) came_back: BTreeMap<SocketAddr, u64>,
     /// Hosts that were cut off together, and when: what clients wrote there since is lost if others took over, and must be counted.
     pub(crate) cut_off: BTreeMap<Ipv4Addr, u64>,
     /// How many writes a second primary of a group took before it was made a replica again: these must be counted, too.
     pub(crate) by_hand: BTreeMap<usize, usize>,
+    /// When the first region was lost that the other one was to take over from.
+    pub(crate) region_lost_at: Option<u64>,
+    /// The nodes were restored from a backup.
+    pub(crate) is_restored: bool,
     /// Instances that were away, or came back with an old snapshot, by group.
     away: BTreeMap<usize, SocketAddr>,
 }
@@ -68,6 +72,11 @@ impl Excuses {
     pub(crate) fn forgives(&self, group: usize, write: &Write) -> bool {
         let is_since = |from: Option<&u64>| from.is_some_and(|from| write.at >= *from);
         is_since(self.forgiven.get(&group)) || is_since(self.came_back.get(&write.to))
+    }
+
+    /// Since when groups may have two masters, of which the nodes know only one.
+    pub(crate) fn takeover_forgotten_since(&self) -> Option<u64> {
+        self.region_lost_at.filter(|_| self.is_restored)
     }
 
     /// Whether it went to an instance that others may have replaced meanwhile.

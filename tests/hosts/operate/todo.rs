@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::checks::look_after;
 use super::fleet::Fleet;
 use super::operator;
+use super::remedies;
 use super::run::Run;
 use crate::client::Value;
 use crate::moment::{last, within};
@@ -99,7 +99,7 @@ pub(crate) fn finish(run: &mut Run) {
             return Some(());
         }
         last(PAUSE_MS);
-        look_after(&mut run.fleet, &left);
+        remedies::apply(run, &left);
         None
     });
     if done.is_none() {

@@ -26,7 +26,7 @@ fn draw(run: &mut Run) -> Option<(usize, usize, SocketAddr)> {
     let group = run.chance.index(run.fleet.groups.len());
     let primary = run.fleet.primary(group)?;
     let size = run.fleet.groups[group].members.len();
-    if size < 2 || !run.fleet.is_agreed(&run.fleet.groups[group].name) {
+    if size < 2 {
         return None;
     }
     let replica = (primary + 1 + run.chance.index(size - 1)) % size;

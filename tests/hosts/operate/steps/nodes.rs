@@ -154,6 +154,7 @@ pub(super) fn restore(run: &mut Run) {
         return run.violate(format!("the backup cannot be restored: {}", done.said()));
     }
     run.restored_at = Some(ms());
+    run.books.is_restored = true;
     run.fleet.nodes[0].start();
     run.fleet.nodes[0].wait_ready();
     for node in 1..run.fleet.nodes.len() {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::applies::plan_and_apply;
+use crate::moment::ms;
 use crate::operate::design::region_of;
 use crate::operate::run::Run;
 use crate::regions::Region;
@@ -101,6 +102,7 @@ pub(super) fn take_over(run: &mut Run) {
     let to = other(lost);
     let side = run.fleet.hosts_in(lost);
     run.say(format!("the {} is lost", lost.name()));
+    run.books.region_lost_at.get_or_insert_with(ms);
     run.cut(&side);
     run.pass(GIVEN_UP_MS);
     let line = [

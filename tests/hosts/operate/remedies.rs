@@ -1,0 +1,143 @@
+//! What the product leaves to a person, and what the operator of a run does about it.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use super::clients::look;
+use super::fleet::Fleet;
+use super::joined;
+use super::run::Run;
+use crate::moment::{last, ms};
+
+/// Instances write a snapshot every five minutes, and a round ends within some more.
+const SNAPSHOT_MS_MAX: u64 = 480_000;
+const READING_MS: u64 = 1_000;
+/// The refusal of `apply` for a new group with two masters follows their addresses.
+const TWO_MASTERS: &str = " have data or replicas, and neither follows the other";
+
+/// Does what a complaint, or the refusal of a command, calls for.
+pub(crate) fn apply(run: &mut Run, complaint: &str) {
+    look_after(&mut run.fleet, complaint);
+    for group in run.books.forgiven.keys() {
+        take_only_keys(&run.fleet, *group, complaint);
+    }
+    if run.restored_at.is_some_and(|at| ms() < at + SNAPSHOT_MS_MAX) {
+        take_back_forgotten(&mut run.fleet, complaint);
+    }
+    if let Some(since) = run.books.takeover_forgotten_since() {
+        for (second, primary) in second_primaries(&run.fleet, complaint) {
+            run.say(format!("{second} is made a replica of {primary} by hand"));
+            run.books.came_back.insert(second, since);
+            if let Some(server) = run.fleet.server(second) {
+                server.call(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
+            }
+        }
+    }
+}
+
+/// Restored nodes know nothing of a takeover whose lost region has not been repaired yet, and both regions have a master with writes.
+/// Returns the masters that the product names for that, each with the one that stays.
+fn second_primaries(fleet: &Fleet, complaint: &str) -> Vec<(SocketAddr, SocketAddr)> {
+    let mut found = Vec::new();
+    let glance = fleet.nodes.iter().find_map(|node| look(node.address()));
+    for second in glance.map_or_else(Vec::new, |glance| glance.instances("promoted-elsewhere")) {
+        let group = fleet.groups.iter().find(|group| group.place_of(second).is_some());
+        found.extend(group.and_then(|group| Some((second, fleet.published(&group.name)?))));
+    }
+    // The backup is older than these groups.
+    for (at, _) in complaint.match_indices(TWO_MASTERS) {
+        let mut named = complaint[..at].rsplit(' ').step_by(2).map(|word| word.parse().ok());
+        found.extend(named.next().flatten().zip(named.next().flatten()));
+    }
+    found.retain(|(second, primary)| second != primary);
+    found
+}
+
+/// A group has lost all its data, and clients have written to its former primary since: the status leaves that to a person.
+fn take_only_keys(fleet: &Fleet, group: usize, complaint: &str) {
+    let name = &fleet.groups[group].name;
+    let stray = complaint
+        .strip_prefix(&format!("{name}: "))
+        .and_then(|rest| rest.split_once(" is a master"));
+    if let Some((address, _)) = stray.filter(|_| fleet.command(&["status", "--json"]).output.contains("\"only-keys\""))
+    {
+        fleet.command(&["failover", name, "--allow-old-data", "--to", address]);
+    }
+}
+
+/// A former primary starts with a snapshot from between a backup and its restore. No node knows that replication id any more, so it counts
+/// as a server of others, and the status has the command for an operator who knows better.
+fn take_back_forgotten(fleet: &mut Fleet, complaint: &str) {
+    let Some((name, stray)) = complaint
+        .split_once(" is a master")
+        .and_then(|(both, _)| both.split_once(": "))
+    else {
+        return;
+    };
+    let Ok(address) = stray.parse::<SocketAddr>() else {
+        return;
+    };
+    let status = fleet.command(&["status", name]).output;
+    let command = format!("redis-cli -h {} -p {} REPLICAOF ", address.ip(), address.port());
+    if let Some(((_, primary), server)) = status.split_once(&command).zip(fleet.server(address)) {
+        let primary = primary.split_whitespace().take(2);
+        server.call(&Vec::from_iter(["REPLICAOF"].into_iter().chain(primary)));
+    }
+}
+
+/// Does what a supervisor and an operator do meanwhile: starts instances that have ended by themselves, and upgrades those that only
+/// that cures, because a newer release leads by its data, or is to lead. The status names the ones that run. One that had begun to copy
+/// the newer release cannot load its snapshot, and does not start any more. Spreads the primaries if the status asks for it.
+fn look_after(fleet: &mut Fleet, complaint: &str) {
+    if complaint.contains("cfgserver balance") {
+        fleet.command(&["balance", "--yes"]);
+    }
+    if complaint.contains("--fill") {
+        fleet.command(&["joined", joined::NAME, "--fill", joined::POOLS[1], "--yes"]);
+    }
+    fleet.launch_joined();
+    for name in fleet
+        .shards
+        .iter()
+        .map(|shards| shards.name)
+        .filter(|name| complaint.contains(name) || complaint.contains("redis clusters"))
+    {
+        let status = fleet.command(&["status", name]).said();
+        if status.contains("redis-cluster close") {
+            fleet.command(&["redis-cluster", "close", name, "--yes"]);
+        }
+        if status.contains("To go on: cfgserver changes") {
+            fleet.command(&["changes", "resume", name]);
+        }
+    }
+    let complaint = &with_details(fleet, complaint);
+    for group in &mut fleet.groups {
+        let newest = group.members.iter().map(|member| member.release).max();
+        for member in &mut group.members {
+            let is_cured = complaint.contains("its upgrade cures that")
+                && complaint.contains(&format!("{} runs ", member.address));
+            if is_cured || complaint.contains(&format!("upgrade {} first", member.address)) {
+                member.stop();
+            } else if member.process.is_running() {
+                continue;
+            }
+            member.release = newest.unwrap_or(member.release);
+            member.start(&fleet.programs);
+        }
+    }
+}
+
+/// A complaint with what the commands print that it names: those that show more of a group.
+fn with_details(fleet: &Fleet, complaint: &str) -> String {
+    let named = complaint.split("cfgserver status ").skip(1);
+    let names = named.filter_map(|rest| rest.split([';', ' ', '"', '|']).next());
+    let names: BTreeSet<&str> = names
+        .filter(|name| !name.is_empty() && !name.starts_with('-'))
+        .collect();
+    if !names.is_empty() {
+        // People read slowly.
+        last(READING_MS);
+    }
+    let details = names.into_iter().map(|name| fleet.command(&["status", name]).said());
+    details.fold(complaint.to_owned(), |all, more| all + " | " + &more)
+}
