@@ -70,12 +70,12 @@ impl Judge {
         let excuses = std::mem::take(&mut run.books);
         let mut lost = self.lost(&run.fleet, &run.clients, kind, &excuses);
         lost.extend(self.on_two_servers(&run.fleet, &excuses));
-        lost.extend(self.in_joined_pools(run, kind));
+        lost.extend(self.in_joined_pools(run, &excuses));
         lost
     }
 
-    /// Both regions become equal while clients wait. No increment counts twice, and planned work loses none.
-    fn in_joined_pools(&mut self, run: &Run, kind: Kind) -> Option<String> {
+    /// Both regions become equal while clients wait. No increment counts twice, and none is lost without an excuse.
+    fn in_joined_pools(&mut self, run: &Run, excuses: &Excuses) -> Option<String> {
         let ledgers = run.clients.ledgers.iter();
         let mut ledgers = Vec::from_iter(ledgers.map(|ledger| ledger.lock().unwrap()));
         let (mut acknowledged, mut unknown) = (0, 0);
@@ -84,7 +84,7 @@ impl Judge {
             (acknowledged, unknown) = (acknowledged + done.acknowledged, unknown + done.unknown);
         }
         let mut found = Err(String::new());
-        let least = self.sum.0 + if kind == Kind::Planned { acknowledged } else { 0 };
+        let least = self.sum.0 + if excuses.may_lose_increments { 0 } else { acknowledged };
         ledgers.first()?;
         within(EQUAL, || {
             found = joined::equal_sum(&run.fleet);

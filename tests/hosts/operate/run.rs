@@ -59,6 +59,8 @@ pub(crate) struct Excuses {
     pub(crate) cut_off: BTreeMap<Ipv4Addr, u64>,
     /// How many writes a second primary of a group took before it was made a replica again: these must be counted, too.
     pub(crate) by_hand: BTreeMap<usize, usize>,
+    /// In joined pools, a primary or the disk of a keeper was lost, with writes that had not crossed. Nothing else may change a sum.
+    pub(crate) may_lose_increments: bool,
     /// When the first region was lost that the other one was to take over from.
     pub(crate) region_lost_at: Option<u64>,
     /// The nodes were restored from a backup.

@@ -30,6 +30,7 @@ fn some_primary(run: &mut Run, what: &str) -> Option<std::net::SocketAddr> {
     let name = group(run.chance.index(POOLS.len()), run.chance.index(SERVERS.len()));
     let primary = run.fleet.published(&name)?;
     run.say(format!("{primary}, the primary of {name}, {what}"));
+    run.books.may_lose_increments = true;
     Some(primary)
 }
 

@@ -38,6 +38,7 @@ pub(super) fn empty(run: &mut Run) {
     run.meanwhile();
     if !run.fleet.keepers[keeper].process.is_running() {
         run.fleet.keepers[keeper].disk.lose_data();
+        run.books.may_lose_increments = true;
     }
     start(run, keeper);
 }
@@ -48,6 +49,7 @@ pub(super) fn fill(run: &mut Run) {
     let name = run.fleet.keepers[keeper].host.name.clone();
     let address = run.fleet.keepers[keeper].address().to_string();
     run.fleet.keepers[keeper].disk.fill();
+    run.books.may_lose_increments = true;
     let began = ms();
     run.meanwhile();
     // It may have lost its data meanwhile, and has room again.

@@ -82,6 +82,7 @@ fn kill_all(run: &mut Run, places: &[(usize, usize)], lasts_ms: u64) {
 fn kill_host(run: &mut Run, lasts_ms: u64) {
     let host = any_host(run);
     let places = run.fleet.on_host(host.ip);
+    run.books.may_lose_increments = true;
     run.fleet.others_on(host.ip).for_each(|server| server.process.kill());
     kill_all(run, &places, lasts_ms);
     run.fleet.launch_others(host.ip);
@@ -89,6 +90,7 @@ fn kill_host(run: &mut Run, lasts_ms: u64) {
 
 fn cut_host(run: &mut Run, lasts_ms: u64) {
     let host = any_host(run);
+    run.books.may_lose_increments = true;
     run.cut_for(&[host.ip], lasts_ms);
 }
 

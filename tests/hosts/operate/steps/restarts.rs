@@ -212,6 +212,7 @@ pub(super) fn power_cut(run: &mut Run) {
     for server in &run.fleet.joined.servers {
         server.call(&["SAVE"]);
     }
+    run.books.may_lose_increments = true;
     last(WRITES_MS);
     run.say("everything loses power".to_owned());
     run.fleet.nodes.iter_mut().for_each(|node| node.process.kill());
