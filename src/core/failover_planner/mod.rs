@@ -23,6 +23,7 @@ mod explain;
 mod held_back;
 mod host_names;
 mod keepers;
+mod later_history;
 mod leader_handover;
 mod maintenance;
 mod manual_failover;

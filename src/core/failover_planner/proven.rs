@@ -5,6 +5,7 @@
 //! first: one that has gone on with its history, as a master, is the primary since.
 
 use crate::core::failover_planner::adopt::adopt;
+use crate::core::failover_planner::later_history;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{evidence, related};
 use crate::core::model::{Address, Age, Facts, Group, Member, Role, Verdict};
@@ -23,7 +24,13 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         return;
     };
     let is_foreign = evidence(group, builder.scene.elsewhere, address, member, &facts.0).is_some();
-    if is_foreign || !is_proven(group, &facts.0) {
+    if is_foreign {
+        return;
+    }
+    if let Some(command) = later_history::record(builder, &facts.0) {
+        return builder.propose(command);
+    }
+    if !is_proven(group, &facts.0) {
         return;
     }
     if let Some(successor) = successor(builder, &facts.0) {
