@@ -26,11 +26,15 @@ pub(crate) fn apply(run: &mut Run, complaint: &str) {
     }
     if let Some(since) = run.books.takeover_forgotten_since() {
         for (second, primary) in second_primaries(&run.fleet, complaint) {
-            run.say(format!("{second} is made a replica of {primary} by hand"));
+            // The status shows what the nodes saw a moment ago.
+            let server = run.fleet.server(second);
+            let Some(server) = server.filter(|server| server.fact("replication", "role").as_deref() == Some("master"))
+            else {
+                continue;
+            };
+            server.call(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
             run.books.came_back.insert(second, since);
-            if let Some(server) = run.fleet.server(second) {
-                server.call(&["REPLICAOF", &primary.ip().to_string(), &primary.port().to_string()]);
-            }
+            run.say(format!("{second} is made a replica of {primary} by hand"));
         }
     }
 }
