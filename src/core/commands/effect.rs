@@ -3,7 +3,7 @@
 use crate::core::access::Denial;
 use crate::core::api::{Write, WriteError, WriteReply};
 use crate::core::foreign_sentinels::Hello;
-use crate::core::model::Instant;
+use crate::core::model::{Age, Instant};
 use crate::core::proxies::ProxyReport;
 use crate::core::resp::Reply;
 use crate::core::runtime_settings::RuntimeSetting;
@@ -104,8 +104,8 @@ pub enum Local {
     Denied(Box<Denial>),
     /// `ACL LOG RESET`
     ForgetDenials,
-    /// `CFG PROXY REPORT`: note what an agent says of its proxy.
-    Proxy(Box<ProxyReport>),
+    /// `CFG PROXY REPORT`: note what an agent says of its proxy, and for how long that may not restart.
+    Proxy(Box<ProxyReport>, Age),
 }
 
 /// Which requests CLIENT PAUSE holds.

@@ -10,10 +10,11 @@ use crate::core::commands::client::parse_unsigned;
 use crate::core::commands::pools::named;
 use crate::core::commands::sentinel_write::{answer, write};
 use crate::core::commands::{Changes, Effect, Local, Session};
-use crate::core::model::Address;
+use crate::core::model::{Address, Age};
 use crate::core::pools::PoolName;
 use crate::core::proxies::{
-    HANGS, NAMED, ProxyReport, ProxyRequest, ProxyRow, ProxyState, Registry, RunningPool, char_word, is_localhost,
+    HANGS, NAMED, ProxyReport, ProxyRequest, ProxyRow, ProxyState, RESTS, Registry, RunningPool, char_word,
+    is_localhost,
 };
 use crate::core::resp::Reply;
 use crate::core::ring::CharSign;
@@ -44,8 +45,8 @@ fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
     Ok(Effect::Reply(Reply::Array(groups?)))
 }
 
-/// `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind runs|waits|fails [pool version[:ring[:requests]] ...] [EJECTS] [HANGS] [NAMED] [SIGNED-CHARS|UNSIGNED-CHARS]`. The node notes a report; an agent that waits
-/// to restart its proxy gets the leader's word.
+/// `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind runs|waits|fails [pool version[:ring[:requests]] ...] [EJECTS] [HANGS] [NAMED]
+/// [RESTS=ms] [SIGNED-CHARS|UNSIGNED-CHARS]`. The node notes a report; an agent that waits to restart its proxy gets the leader's word.
 pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     if let [verb, address] = &args[2..]
         && verb.eq_ignore_ascii_case(b"forget")
@@ -63,9 +64,9 @@ pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<
     {
         return groups_of(view, instances);
     }
-    let mut report = parse_report(&args[2..])?;
+    let (mut report, rest_ms) = parse_report(&args[2..])?;
     report.address = on_network(report.address, view);
-    let noted = Local::Proxy(Box::new(report.clone()));
+    let noted = Local::Proxy(Box::new(report.clone()), rest_ms);
     if report.state != ProxyState::Waits {
         return Ok(Effect::done(noted));
     }
@@ -95,12 +96,13 @@ fn on_network(address: String, view: &View<'_>) -> String {
     }
 }
 
-fn parse_report(words: &[Bytes]) -> Result<ProxyReport, Reply> {
+fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, Age), Reply> {
     let shape = || errors::subcommand_shape("CFG", b"PROXY");
     let [verb, address, kind, state, pools @ ..] = words else {
         return Err(shape());
     };
     let (mut pools, mut ejects, mut hangs, mut named, mut chars) = (pools, false, false, false, None);
+    let mut rest_ms = 0;
     // No version is such a word.
     while let [rest @ .., last] = pools {
         let is_named = |known: &CharSign| last.eq_ignore_ascii_case(char_word(*known).as_bytes());
@@ -112,6 +114,8 @@ fn parse_report(words: &[Bytes]) -> Result<ProxyReport, Reply> {
             hangs = true;
         } else if last.eq_ignore_ascii_case(NAMED.as_bytes()) {
             named = true;
+        } else if let Some(ms) = last.to_ascii_lowercase().strip_prefix(RESTS.as_bytes()) {
+            rest_ms = parse_unsigned(ms).ok_or_else(shape)?;
         } else {
             break;
         }
@@ -144,7 +148,7 @@ fn parse_report(words: &[Bytes]) -> Result<ProxyReport, Reply> {
         .chunks(2)
         .map(&mut pool)
         .collect::<Result<BTreeMap<_, _>, Reply>>()?;
-    Ok(ProxyReport {
+    let report = ProxyReport {
         address: text(address)?,
         kind: text(kind)?,
         state: ProxyState::reported(state).ok_or_else(shape)?,
@@ -155,7 +159,8 @@ fn parse_report(words: &[Bytes]) -> Result<ProxyReport, Reply> {
         rings,
         chars,
         requests,
-    })
+    };
+    Ok((report, rest_ms))
 }
 
 /// The proxies that all nodes know; without a leader, those that this node knows.

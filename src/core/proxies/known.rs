@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::model::{Age, Instant};
-use crate::core::proxies::{FORGOTTEN_MS, ProxyNews, ProxyReport, SILENT_MS, SeenProxy};
+use crate::core::proxies::{FORGOTTEN_MS, ProxyNews, ProxyReport, REST_MS_MAX, SILENT_MS, SeenProxy};
 
 /// Proxies that one node remembers, of either kind. Full: further ones are not listed, and work as before.
 const PROXIES_MAX: usize = 10_000;
@@ -16,6 +16,8 @@ const SAVE_EVERY_MS: Age = 60_000;
 pub struct KnownProxies {
     /// By address, with the moment of the last report.
     reported: BTreeMap<String, (ProxyReport, Instant)>,
+    /// Reports that count from a later moment.
+    resting: Vec<(ProxyReport, Instant)>,
     /// By the number of the connection.
     connected: BTreeMap<u64, ProxyReport>,
     /// Those of all nodes whose agents are silent, as the leader sent them, and when. The next leader gets them from here.
@@ -33,11 +35,26 @@ impl KnownProxies {
         if self.reported.len() >= PROXIES_MAX && !self.reported.contains_key(&report.address) {
             return;
         }
+        self.resting.retain(|(known, _)| known.address != report.address);
         let before = self.reported.get(&report.address);
         let is_new = before.is_none_or(|(known, _)| !known.is_same(&report));
         self.has_news |= is_new;
         self.is_unsaved |= is_new;
         self.reported.insert(report.address.clone(), (report, now));
+    }
+
+    /// A report of a proxy that may not restart again for so long. Until then only its state is new: with the new versions, the cluster
+    /// would take the next step of planned work, and clients would wait for the end of the rest.
+    pub fn report_resting(&mut self, report: ProxyReport, rest_ms: Age, now: Instant) {
+        let Some((before, _)) = self.reported.get(&report.address).filter(|_| rest_ms > 0) else {
+            return self.report(report, now);
+        };
+        let meanwhile = ProxyReport {
+            state: report.state,
+            ..before.clone()
+        };
+        self.report(meanwhile, now);
+        self.resting.push((report, now.plus(rest_ms.min(REST_MS_MAX))));
     }
 
     /// An old proxy is connected.
@@ -139,6 +156,11 @@ impl KnownProxies {
         let before = self.reported.len();
         self.reported.retain(|_, (_, at)| now.since(*at) < FORGOTTEN_MS);
         self.has_news |= self.reported.len() < before;
+        for (report, _) in self.resting.extract_if(.., |(_, until)| now >= *until) {
+            if let Some((known, _)) = self.reported.get_mut(&report.address) {
+                (*known, self.has_news, self.is_unsaved) = (report, true, true);
+            }
+        }
         let is_empty = self.reported.is_empty() && self.connected.is_empty() && self.silent.0.is_empty();
         let is_due = self.sent_at.is_none_or(|at| now.since(at) >= SEND_EVERY_MS);
         if !self.has_news && (is_empty || !is_due) {

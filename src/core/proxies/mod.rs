@@ -20,7 +20,10 @@ mod tests;
 
 pub use known::KnownProxies;
 pub use registry::{ClientLists, ProxyRow, Registry, RunningPool};
-pub use report::{HANGS, NAMED, ProxyNews, ProxyReport, ProxyRequest, ProxyState, SeenProxy, char_word, is_localhost};
+pub use report::{
+    HANGS, NAMED, ProxyNews, ProxyReport, ProxyRequest, ProxyState, REST_MS_MAX, RESTS, SeenProxy, char_word,
+    is_localhost,
+};
 pub use ring_id::{ring_id, ring_id_of_document};
 
 use crate::core::model::{Age, DAY_MS};

@@ -46,6 +46,11 @@ pub const HANGS: &str = "hangs";
 /// The word for a proxy whose servers have host names, in its report.
 pub const NAMED: &str = "named";
 
+/// In a report, before the milliseconds for which the proxy may not restart again.
+pub const RESTS: &str = "rests=";
+/// Soon after so long a rest, the cluster would count the proxy as one that does not follow.
+pub const REST_MS_MAX: Age = 8_000;
+
 /// Whether this is the loopback address that every host has. An agent that follows the node on its own host reports it for that host.
 /// Others tell proxies of one host apart.
 pub fn is_localhost(ip: IpAddr) -> bool {

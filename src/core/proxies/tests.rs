@@ -241,6 +241,19 @@ fn a_node_sends_what_has_changed_at_once_and_the_rest_now_and_then() {
 }
 
 #[test]
+fn the_versions_of_a_restarted_proxy_count_after_its_rest_also_if_its_agent_says_no_more() {
+    let sent = |known: &mut KnownProxies, ms| known.take_news(Instant(ms)).map(|seen| seen[0].report.clone());
+    let mut known = KnownProxies::default();
+    known.report_resting(report(1, ProxyState::Waits, 5), 1_000, Instant(0));
+    assert_eq!(sent(&mut known, 0), Some(report(1, ProxyState::Waits, 5)), "the first");
+    known.report_resting(report(1, ProxyState::Runs, 6), 1_000, Instant(100));
+    assert_eq!(sent(&mut known, 100), Some(report(1, ProxyState::Runs, 5)));
+    known.report_resting(report(1, ProxyState::Runs, 7), u64::MAX, Instant(200));
+    assert_eq!(sent(&mut known, 1_100), None, "a later report replaces it");
+    assert_eq!(sent(&mut known, 8_200), Some(report(1, ProxyState::Runs, 7)));
+}
+
+#[test]
 fn numbers_of_requests_are_no_news_and_expire_with_the_report() {
     let with = |number: Option<u64>| ProxyReport {
         requests: number.map(|number| (pool(), number)).into_iter().collect(),

@@ -34,7 +34,7 @@ impl Shared {
                 self.counters.denied(denial.reason);
                 self.registry.denial_log().note(*denial, now);
             }
-            Local::Proxy(report) => lock(&self.board.known_proxies).report(*report, now),
+            Local::Proxy(report, rest_ms) => lock(&self.board.known_proxies).report_resting(*report, rest_ms, now),
             Local::ForgetDenials => self.registry.denial_log().clear(),
             Local::ShutDown => {
                 info!(target: "cfgserver::server", client = peer, "shutdown requested");

@@ -125,7 +125,7 @@ impl Delivery {
         let next = [
             self.pacer.due(),
             self.settling.next_release(),
-            self.pacer.reports_at(clock.now()),
+            self.pacer.rests_until(clock.now()),
             Some(self.next_template_check),
         ];
         let next = next.into_iter().flatten().min().unwrap_or(self.next_template_check);
@@ -208,11 +208,9 @@ impl Delivery {
     }
 
     fn publish(&mut self, output: &ProxyOutput) {
-        let mut report = output.report().filter(|_| self.status.started);
-        if self.pacer.reports_at(self.clock.now()).is_some() {
-            let last = self.board.report.borrow().clone();
-            report = report.map(|report| while_resting(report, last));
-        }
+        let report = output.report().filter(|_| self.status.started);
+        let rests_until = self.pacer.rests_until(self.clock.now());
+        let report = report.map(|report| ProxyReport { rests_until, ..report });
         publish(&self.board.report, &report);
         if self.pacer.is_pending() || self.settling.is_holding() {
             self.status.pending_since.get_or_insert(self.clock.wall());
@@ -221,17 +219,5 @@ impl Delivery {
         }
         self.status.output = output.status();
         publish(&self.board.delivering, &self.status);
-    }
-}
-
-/// The report while the proxy may not restart again: only its state is new. With the new versions, the cluster would take the next step of
-/// planned work, and clients would wait for the end of the pause.
-fn while_resting(report: ProxyReport, last: Option<ProxyReport>) -> ProxyReport {
-    match last {
-        Some(last) => ProxyReport {
-            state: report.state,
-            ..last
-        },
-        None => report,
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::core::model::Instant;
+use crate::core::proxies::REST_MS_MAX;
 use crate::tools::agent::follow::{OpenSwitch, SwitchKind};
 use crate::tools::agent::{Pace, Route, Table};
 
@@ -127,9 +128,6 @@ fn has_same_addresses(one: &Route, other: &Route) -> bool {
     one.primary == other.primary && one.replicas == other.replicas
 }
 
-/// Soon after that the cluster would count the proxy as one that does not follow.
-const REPORT_DELAY_MS_MAX: u64 = 8_000;
-
 /// Schedules the next attempt to apply changes.
 #[derive(Debug, Default)]
 pub struct Pacer {
@@ -207,10 +205,10 @@ impl Pacer {
         self.changes.is_some()
     }
 
-    /// When the cluster may be told what was applied last; `None`: now. The cluster then moves the next primaries by plan, and a
-    /// proxy that may not restart yet would cut their clients off.
-    pub fn reports_at(&self, now: Instant) -> Option<Instant> {
-        let pause_ms = self.restart_pause_ms().min(REPORT_DELAY_MS_MAX);
+    /// From when the cluster may count what was applied last; `None`: now. It then moves the next primaries by plan, and a proxy
+    /// that may not restart yet would cut their clients off.
+    pub fn rests_until(&self, now: Instant) -> Option<Instant> {
+        let pause_ms = self.restart_pause_ms().min(REST_MS_MAX);
         let at = self.applied_at?.plus(pause_ms);
         Some(at).filter(|at| now < *at)
     }
@@ -459,11 +457,11 @@ mod tests {
     #[test]
     fn the_cluster_is_told_when_the_proxy_may_restart_again() {
         let mut pacer = Pacer::new(PACE);
-        assert_eq!(pacer.reports_at(Instant(5)), None);
+        assert_eq!(pacer.rests_until(Instant(5)), None);
         pacer.applied(Instant(1_000), Duration::from_millis(2_500));
-        assert_eq!(pacer.reports_at(Instant(1_000)), Some(Instant(3_500)));
-        assert_eq!(pacer.reports_at(Instant(3_500)), None);
+        assert_eq!(pacer.rests_until(Instant(1_000)), Some(Instant(3_500)));
+        assert_eq!(pacer.rests_until(Instant(3_500)), None);
         pacer.applied(Instant(4_000), Duration::from_secs(60));
-        assert_eq!(pacer.reports_at(Instant(4_000)), Some(Instant(12_000)));
+        assert_eq!(pacer.rests_until(Instant(4_000)), Some(Instant(12_000)));
     }
 }

@@ -182,7 +182,7 @@ impl TranscriptNode {
                     .extend_from_slice(format!("(holds {held:?} for {ms})").as_bytes());
             }
             Local::Denied(denial) => self.denials.note(*denial, self.now),
-            Local::Proxy(report) => self.proxies.known.report(*report, self.now),
+            Local::Proxy(report, rest_ms) => self.proxies.known.report_resting(*report, rest_ms, self.now),
             Local::ForgetDenials => self.denials.clear(),
             Local::Unpause => self.output.extend_from_slice(b"(holds nothing)"),
             Local::ShutDown => self.output.extend_from_slice(b"(ends)"),

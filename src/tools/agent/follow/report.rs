@@ -13,7 +13,7 @@ use tracing::{debug, info, warn};
 
 use super::{Connector, FollowStatus, HANDSHAKE_LIMIT};
 use crate::core::model::{Instant, Revision, Timestamp};
-use crate::core::proxies::{HANGS, NAMED, char_word, is_localhost};
+use crate::core::proxies::{HANGS, NAMED, RESTS, char_word, is_localhost};
 use crate::core::resp::Reply;
 use crate::core::ring::CharSign;
 use crate::platform::clock::Clock;
@@ -51,6 +51,8 @@ pub struct ProxyReport {
     pub chars: Option<CharSign>,
     /// Pool of the cluster -> the requests per second that the proxy sends to its servers, if that is known.
     pub requests: BTreeMap<String, u64>,
+    /// The proxy was just restarted, and may not restart again before that.
+    pub rests_until: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,7 +88,7 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
             let request = |hosts: Hosts| {
                 own_address = address(&report.listen, hosts.own);
                 of_connection = address(&report.listen, hosts.of_connection);
-                report.request(&own_address)
+                report.request(&own_address, clock.now())
             };
             let mut reply = send(&connector, node, request).await;
             let mut sent = report.clone();
@@ -94,7 +96,7 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
                 && let Some(earlier) = sent.for_earlier_nodes()
             {
                 reply = send(&connector, node, |hosts| {
-                    earlier.request(&address(&earlier.listen, hosts.own))
+                    earlier.request(&address(&earlier.listen, hosts.own), clock.now())
                 })
                 .await;
                 sent = earlier;
@@ -175,7 +177,7 @@ async fn send(connector: &Connector, node: &str, request: impl FnOnce(Hosts) -> 
 }
 
 impl ProxyReport {
-    fn request(&self, address: &str) -> Vec<Bytes> {
+    fn request(&self, address: &str, now: Instant) -> Vec<Bytes> {
         let state = match self.state {
             ProxyState::Runs => "runs",
             ProxyState::Waits => "waits",
@@ -192,11 +194,13 @@ impl ProxyReport {
             .iter()
             .map(|(pool, version)| (pool.as_str(), runs(pool, version)));
         let versions: Vec<(&str, String)> = versions.collect();
+        let rests = self.rests_until.map(|until| format!("{RESTS}{}", until.since(now)));
         let mut words = vec!["CFG", "PROXY", "REPORT", address, self.kind, state];
         words.extend(versions.iter().flat_map(|(pool, version)| [*pool, version.as_str()]));
         words.extend(self.ejects.then_some("EJECTS"));
         words.extend(self.hangs.then_some(HANGS));
         words.extend(self.named.then_some(NAMED));
+        words.extend(rests.as_deref());
         words.extend(self.chars.map(char_word));
         request(&words)
     }
@@ -209,9 +213,13 @@ impl ProxyReport {
     }
 
     /// The report without what only later nodes read: before 0.4.0 they know no rings, no requests,
-    /// no processors and no proxies that hang, before 0.3.0 no `EJECTS`.
+    /// no processors and no proxies that hang, before 0.3.0 no `EJECTS`. They would count new versions at once, so they get them
+    /// after the rest.
     fn for_earlier_nodes(&self) -> Option<Self> {
         let mut report = self.clone();
+        if report.rests_until.take().is_some() && report.state != ProxyState::Fails {
+            return None;
+        }
         (report.hangs, report.named) = (false, false);
         if report.chars.take().is_some() {
             report.pools.values_mut().for_each(|(_, ring)| ring.clear());

@@ -218,6 +218,7 @@ impl ProxyFile {
             ejects: self.ejects,
             chars: Some(CharSign::OWN),
             requests: self.pools.of_cluster(&self.requests.per_second()),
+            rests_until: None,
         })
     }
 
