@@ -34,7 +34,12 @@ pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
     while context.term() == Some(term) {
         count(context, &mut wanted).await;
         look(context).await;
+        let looked_at = context.now();
         context.sleep(LOOK_EVERY).await;
+        // A node that has stood still has heard nobody: that does not make the keepers silent.
+        if Duration::from_millis(context.now().since(looked_at)) > 2 * LOOK_EVERY {
+            context.sleep(REPORTED).await;
+        }
     }
 }
 

@@ -52,7 +52,7 @@ pub struct JoinedRow {
     pub regions: [String; 2],
     /// The pairs of groups.
     pub pairs: u64,
-    /// The last order to compare all keys.
+    /// The order to compare all keys, until it is carried out.
     #[serde(skip_serializing_if = "is_default")]
     pub compare_order: u64,
     /// The keepers that run relays for it. Without any, the rest is empty.

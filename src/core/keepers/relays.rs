@@ -14,6 +14,8 @@ pub const EXAMPLES_MAX: usize = 20;
 const CHECK_KEPT_MS: Age = 10_000;
 /// Keepers have heard of an order by then.
 const HEARD_MS: Age = 5_000;
+/// A keeper that gets a pair later than this does not copy its big keys: that would block primaries when nobody expects it.
+const BIG_ORDER_MS: Age = 20_000;
 
 /// Two groups with the same keys, as the keeper that runs their relay needs them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -262,18 +264,26 @@ impl Keepers {
             changes.push(JoinedChange::Keepers(present));
         }
         for (name, joined) in &joins.pools {
-            let Some((_, epoch)) = joined
-                .fill
-                .filter(|(_, epoch)| log_time.0 > epoch.saturating_add(HEARD_MS))
-            else {
-                continue;
-            };
+            let (pairs, mut all) = (state.pairs_of(joined).len() as u64, JoinedReport::default());
             let reports = self.present(now).filter_map(|keeper| keeper.joined.get(name.as_str()));
-            if reports.map(|report| report.running).sum::<u64>() >= state.pairs_of(joined).len() as u64 {
-                changes.push(JoinedChange::Filled {
-                    name: name.clone(),
-                    epoch,
-                });
+            reports.for_each(|report| all.add(report));
+            let is_older = |order: u64, ms: Age| log_time.0 > order.saturating_add(ms);
+            let is_filled = |(_, epoch): &(usize, u64)| all.running >= pairs && is_older(*epoch, HEARD_MS);
+            changes.extend(joined.fill.filter(is_filled).map(|(_, epoch)| JoinedChange::Filled {
+                name: name.clone(),
+                epoch,
+            }));
+            let [compare, big] = [
+                (
+                    joined.compare,
+                    all.running >= pairs && all.compared_order >= joined.compare,
+                ),
+                (joined.big, is_older(joined.big, BIG_ORDER_MS)),
+            ]
+            .map(|(order, is_served)| if is_served { order } else { 0 });
+            if compare > 0 || big > 0 {
+                let name = name.clone();
+                changes.push(JoinedChange::Served { name, compare, big });
             }
         }
         let is_over = joins

@@ -35,7 +35,8 @@ pub struct Joined {
     /// The side that is replaced where no mark vouches for either, and when that was ordered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fill: Option<(usize, u64)>,
-    /// When operators last ordered a comparison of all keys, and copies of big keys.
+    /// When operators ordered a comparison of all keys, and copies of big keys; 0 when the order has served. Until then it holds for
+    /// every keeper that gets a pair.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compare: u64,
     #[serde(default, skip_serializing_if = "is_default")]

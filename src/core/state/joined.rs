@@ -48,6 +48,12 @@ pub enum JoinedChange {
     Big {
         name: PoolName,
     },
+    /// No relay needs the orders up to these times any more.
+    Served {
+        name: PoolName,
+        compare: u64,
+        big: u64,
+    },
     Check(Option<StreamCheck>),
     Keepers(BTreeSet<Address>),
 }
@@ -150,6 +156,14 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &JoinedChange) -> Result<()
             }
             JoinedChange::Compare { name } => joins.pools.get_mut(name)?.compare = now,
             JoinedChange::Big { name } => joins.pools.get_mut(name)?.big = now,
+            JoinedChange::Served { name, compare, big } => {
+                let joined = joins.pools.get_mut(name)?;
+                for (order, served) in [(&mut joined.compare, compare), (&mut joined.big, big)] {
+                    if *order <= *served {
+                        *order = 0;
+                    }
+                }
+            }
             JoinedChange::Check(check) => joins.check.clone_from(check),
             JoinedChange::Keepers(keepers) => joins.keepers.clone_from(keepers),
         }

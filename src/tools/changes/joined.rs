@@ -83,14 +83,12 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
             };
             if options.compare {
                 let number = order(&["COMPARE"]).await?;
-                status = wait(nodes, name, |row| {
-                    row.report.compared_order >= number && row.stopped() == 0
-                })
-                .await?;
+                let is_compared = |row: &JoinedRow| row.compare_order == 0 || row.report.compared_order >= number;
+                status = wait(nodes, name, |row| is_compared(row) && row.stopped() == 0).await?;
                 has_new_defects = status
                     .joined
                     .iter()
-                    .any(|row| row.report.defects > before.report.defects || row.report.compared_order < number);
+                    .any(|row| row.report.defects > before.report.defects || !is_compared(row));
             } else if options.big && before.report.held > 0 {
                 say_plainly(&if options.json { String::new() } else { details(&before) });
                 if !is_confirmed(options.yes, "--big", "Copy them?")? {

@@ -41,6 +41,11 @@ pub(super) fn commands() -> Vec<Command> {
         },
         JoinedChange::Compare { name: name() },
         JoinedChange::Big { name: name() },
+        JoinedChange::Served {
+            name: name(),
+            compare: EPOCH,
+            big: 0,
+        },
         JoinedChange::Check(Some(check())),
         JoinedChange::Keepers(BTreeSet::from([v4(9)])),
     ];

@@ -17,7 +17,7 @@ pub(super) fn note(found: &mut Found, old: &Joins, new: &Joins) {
                 object.text("pools", pools(old), pools(new));
                 let [before, after] = [old, new].map(|joined| joined.regions[joined.decider].clone());
                 object.text("decides", before, after);
-                if old.big != new.big {
+                if old.big < new.big {
                     object.option("big keys", None, Some("copied".to_owned()));
                 }
             }

@@ -78,10 +78,8 @@ fn long_commands_big_values_and_long_transactions_cross() {
     assert_eq!(regions.wait_equal(), 16);
 }
 
-#[test]
-fn a_big_key_that_differs_is_named_and_copied_on_request() {
-    let Some(lab) = Lab::open() else { return };
-    let mut regions = joined(&lab);
+fn with_a_big_key_that_differs(lab: &Lab) -> Regions {
+    let mut regions = joined(lab);
     let fields = number_from_environment("CFGSERVER_HASH_FIELDS", 10_001);
     let script = "for number = ARGV[1], math.min(ARGV[1] + 9999, ARGV[2]) do redis.call('HSET', 'feed', number, 0) end";
     for first in (1..=fields).step_by(10_000) {
@@ -95,6 +93,34 @@ fn a_big_key_that_differs_is_named_and_copied_on_request() {
     wait_until("it is named", FAILOVER, || {
         regions.run(&["joined", "carts"]).1.contains("feed") && regions.row()["held"] == 1
     });
+    regions
+}
+
+#[test]
+fn orders_that_are_given_while_no_keeper_has_the_pair_are_carried_out_once() {
+    let Some(lab) = Lab::open() else { return };
+    let mut regions = with_a_big_key_that_differs(&lab);
+    let script = "redis.set_repl(redis.REPL_NONE) redis.call('SET', 'extra', '1')";
+    regions.keepers[NJ].kill();
+    regions.call(NJ, &["EVAL", script, "0"]);
+    for order in ["BIG", "COMPARE"] {
+        assert!(!regions.node.call(&["CFG", "JOINED", "carts", order]).is_error());
+    }
+    assert!(regions.row()["compare-order"].is_u64());
+    regions.keepers[NJ].restart();
+    wait_until("the comparison has served", FAILOVER, || {
+        regions.row()["compare-order"].is_null()
+    });
+    assert_eq!(regions.row()["defects"], 1);
+    wait_until("the big key is copied", FAILOVER, || {
+        regions.call(NJ, &["HGET", "feed", "first"]).text() == "bj"
+    });
+}
+
+#[test]
+fn a_big_key_that_differs_is_named_and_copied_on_request() {
+    let Some(lab) = Lab::open() else { return };
+    let regions = with_a_big_key_that_differs(&lab);
     let writers = Writers::start(&regions, &[BJ, NJ]);
     regions.expect(&["joined", "carts", "--big", "--yes"], 0, "");
     assert_eq!(regions.call(NJ, &["HGET", "feed", "first"]).text(), "bj");

@@ -50,13 +50,10 @@ fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample 
 }
 
 impl Account {
-    /// The last orders of operators are from before the keeper got the pair.
-    pub(super) fn new(now: Instant, pair: &Pair) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             stopped_at: now,
             why: "its relay has not begun".to_owned(),
-            compared: (None, pair.compare),
-            big_order: pair.big,
             ..Self::default()
         }
     }
@@ -169,7 +166,7 @@ impl Account {
     }
 
     pub(super) fn compared(&mut self, order: u64, now: Timestamp) {
-        self.compared = (Some(now), order);
+        self.compared = (Some(now), order.max(self.compared.1));
     }
 
     pub(super) fn compared_order(&self) -> u64 {
@@ -179,10 +176,10 @@ impl Account {
     /// Passes an order to copy big keys to the relay: a new one, or one that the last relay has left undone. `taken` is the last order that
     /// this relay has looked at.
     pub(super) fn order_big(&mut self, order: u64, taken: &mut Option<u64>, relay: &mut Relay) {
-        if std::mem::replace(&mut self.big_order, order) != order {
-            self.big_relays = BIG_RELAYS;
+        if order > self.big_order {
+            (self.big_order, self.big_relays) = (order, BIG_RELAYS);
         }
-        if taken.replace(order) != Some(order) && self.big_relays > 0 {
+        if taken.replace(self.big_order) != Some(self.big_order) && self.big_relays > 0 {
             self.big_relays -= 1;
             relay.order_big();
         }

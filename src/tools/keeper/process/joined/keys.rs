@@ -66,7 +66,7 @@ impl Keys<'_> {
             let order = wanted.borrow().compare;
             tokio::select! {
                 compared = Box::pin(self.compare(order > done)) => compared?,
-                _ = wanted.wait_for(|pair| pair.compare != order) => continue,
+                _ = wanted.wait_for(|pair| pair.compare > order) => continue,
             }
             lock(self.session.account).compared(order, clock.wall());
             rest_ms = REST_MS;

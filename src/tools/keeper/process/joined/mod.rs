@@ -150,7 +150,7 @@ async fn apply(keeper: &Arc<Keeper>, wanted: &KeptGroups) {
             }
             continue;
         }
-        let account = Arc::new(Mutex::new(Account::new(keeper.clock.now(), pair)));
+        let account = Arc::new(Mutex::new(Account::new(keeper.clock.now())));
         let (pair, tasks) = (watch::Sender::new(pair.clone()), keeper.tasks.child());
         tasks.spawn_until_stopped("relay", keep_running(keeper.clone(), pair.subscribe(), account.clone()));
         given.insert(name.clone(), Given { pair, account, tasks });
