@@ -166,7 +166,17 @@ fn writes_cross_while_one_region_is_upgraded() {
     assert_eq!(regions.wait_equal(), 2);
     assert_eq!(regions.call(BJ, &["HGET", "prices", "tea"]).text(), "1.5");
     regions.call(NJ, &["HEXPIRE", "prices", "100", "FIELDS", "1", "tea"]);
-    wait_status(&regions, "does not know: HPEXPIREAT");
+    let time = |side| {
+        regions
+            .primary(side)
+            .call(&["HPEXPIRETIME", "prices", "FIELDS", "1", "tea"])
+    };
+    // Fields have times from Redis 7.4 on.
+    if time(BJ).is_error() {
+        wait_status(&regions, "does not know: HPEXPIREAT");
+    } else {
+        wait_until("the time crosses", FAILOVER, || time(BJ) == time(NJ));
+    }
 }
 
 #[test]
