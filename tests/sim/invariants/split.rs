@@ -150,6 +150,12 @@ impl Split {
 
     /// Each half has what the old primary had.
     fn parted(&mut self, scene: &dyn Scene, after: &State) -> Result<(), String> {
+        // Who turns a primary into a replica by hand loses what it had not passed on.
+        self.written.retain(|_, written| {
+            let followed = scene.fleet().servers[written.server].follows;
+            let followed = followed.and_then(|address| scene.server_at(address));
+            !followed.is_some_and(|server| server.promoted_by_hand)
+        });
         for key in 0..KEYS.len() {
             self.is_there(scene, after, key)?;
             let Some((_, primary)) = owner(after, key) else {

@@ -145,7 +145,10 @@ fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
         let is_promoted = |server: &Server| {
             let member = group.members.get(&server.address);
             let forgets = server.no_config_command || server.no_config_file;
-            server.promoted_by_hand || forgets && member.is_some_and(|member| member.promoted)
+            // Nor from an order of their own, ten minutes after they gave it up: a clock may jump that far.
+            let given_up = group.given_up.get(&server.address);
+            let is_long_ago = given_up.is_some_and(|at| state.header().now.0 >= at.0 + 10 * 60_000);
+            server.promoted_by_hand || (forgets || is_long_ago) && member.is_some_and(|member| member.promoted)
         };
         let left_alone = left_alone || both.any(|server| is_promoted(server) && is_abroad(server));
         if left_alone || !replica.running || replica.home != instance.home {

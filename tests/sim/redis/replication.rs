@@ -392,7 +392,10 @@ impl Fleet {
         server.lacks_writes = false;
         if !goes_on {
             self.servers[who].replica = Replica::Up { from, stalled: None };
-            return self.lose_link(who, now, RETRY_MS);
+            self.lose_link(who, now, RETRY_MS);
+            // Not what its source has now: that may be another process.
+            self.servers[who].keys = copy.keys;
+            return;
         }
         self.stream(who, from);
     }
