@@ -172,6 +172,11 @@ fn nodes_are_upgraded_from_0_3_0_one_at_a_time_and_back_while_primaries_die() {
     upgrade_and_back("0.3.0", &[]);
 }
 
+#[test]
+fn nodes_are_upgraded_from_0_4_0_one_at_a_time_and_back_while_primaries_die() {
+    upgrade_and_back("0.4.0", &[]);
+}
+
 /// `unknown`: a command after which no node of the earlier version can come back; none if there is no such command.
 fn upgrade_and_back(version: &str, unknown: &[&str]) {
     let (Some(world), Some(earlier)) = (Lab::open(), released(version)) else {
