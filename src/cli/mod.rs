@@ -64,9 +64,9 @@ pub const EXIT_USAGE: u8 = 64;
 /// Exit code when a running node failed in a way that leaves its state unknown.
 pub const EXIT_FATAL: u8 = 70;
 
-const AFTER_HELP: &str = "Every option can also be set in the environment (CFGSERVER_NODE_ID for --node-id) \
-and in the file given with --config (node-id = 1). Options win over the environment, the environment wins \
-over the file.";
+const AFTER_HELP: &str = "The options of serve and check-config can also be set in the environment \
+(CFGSERVER_NODE_ID for --node-id) and in the file given with --config (node-id = 1). The command line overrides the \
+environment, which overrides the file.";
 
 const COMPLETIONS_HELP: &str = "\
 Where shells look for it (the Debian package has these files):
@@ -116,7 +116,7 @@ enum Verb {
     /// Show how far behind each region is, and move primaries from one to the other
     #[command(after_help = changes::REGION_HELP)]
     Region(Box<changes::RegionLine>),
-    /// Show how far joined pools are, which clients write in two regions
+    /// Show replication lag and conflicts of joined (active-active) pools (preview)
     #[command(after_help = tools::changes::JOINED_HELP)]
     Joined(Box<Changing<tools::changes::JoinedOptions>>),
     /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back

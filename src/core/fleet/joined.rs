@@ -18,6 +18,10 @@ use crate::core::text::{count, data_size};
 /// With a smaller backlog, a keeper that restarts has a gap in its history after a few seconds of writes.
 const BACKLOG_BYTES_MIN: u64 = 16 << 20;
 
+/// Shown in every plan that covers joined pools, so that it also reaches operators who have joined them already.
+const PREVIEW: &str = "Joined pools are a preview and can lose acknowledged writes. Do not use them for caches, rate \
+                       limits or presence: see docs/joined-pools.md.";
+
 /// An instance of a pool that is to be joined.
 #[derive(Clone, Debug)]
 pub struct JoinedInstance {
@@ -135,6 +139,9 @@ pub(super) fn plan(draft: &mut Draft<'_>, after: &State) {
             .iter()
             .filter(|(_, pools)| is_covered(request, pools)),
     );
+    if all.values().any(|pools| is_covered(request, pools)) {
+        draft.plan.mind.push(PREVIEW.to_owned());
+    }
     for pool in &request.fill {
         if !all.values().any(|pools| pools.contains(pool)) {
             draft.refuse(

@@ -28,6 +28,7 @@ const REPORTED: Duration = Duration::from_millis(2_500);
 
 pub const JOINED_HELP: &str = "\
 Joined pools have the same data in two regions, and clients write in both. The fleet file joins them.
+They are a preview: do not use them for caches, rate limits or presence. See docs/joined-pools.md.
 
   cfgserver joined                          # how far behind each is
   cfgserver joined carts                    # with the last conflicts, and the keys that are not settled

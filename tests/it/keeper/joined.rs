@@ -193,6 +193,10 @@ fn the_plan_names_what_cannot_be_joined() {
         "servers of the same names",
     );
     refuses(&regions, &joined.replace("\"carts-nj\"]", "\"carts-sh\"]"), "carts-sh");
+    let preview = "a preview and can lose acknowledged writes. Do not use them for caches, rate limits or presence";
+    regions.expect(&["plan", &regions.save(&joined)], 2, preview);
+    let (_, separate) = regions.run(&["plan", &regions.save(&regions.file(false))]);
+    assert!(!separate.contains("preview"), "{separate}");
     regions.call(BJ, &["SET", "k", "bj"]);
     regions.call(NJ, &["SET", "k", "nj"]);
     refuses(&regions, &joined, "both pools have keys");
@@ -214,7 +218,7 @@ fn the_plan_names_what_cannot_be_joined() {
     regions.expect(&["apply", &regions.save(&joined), "--fill", "carts-bj", "--yes"], 0, "");
     regions.wait_equal();
     assert_eq!(regions.get(BJ, "k"), "nj");
-    regions.expect(&["plan", &regions.save(&joined)], 0, "");
+    regions.expect(&["plan", &regions.save(&joined)], 0, preview);
     regions.expect(&["export", "--format", "toml"], 0, "[joined.carts]");
     regions.expect(&["history"], 0, "joined pool carts");
 
