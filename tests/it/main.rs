@@ -56,6 +56,8 @@ mod redis_clusters;
 mod redis_link;
 mod refusals;
 mod regions;
+#[cfg(feature = "rocksdb")]
+mod released_state;
 mod removal;
 mod renamed;
 mod ring;

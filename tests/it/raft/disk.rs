@@ -1,5 +1,6 @@
 //! Nodes on a real disk: one that is damaged while they run, and one that an older version has written.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use cfgserver::cluster::consensus::{Failure, Formation};
 use cfgserver::cluster::storage::{Meta, RocksStore, Store};
 use cfgserver::core::api::AdminRequest;
+use cfgserver::core::state::State;
 
 use crate::golden::{Book, updates_expected};
 use crate::world::{FAILOVER, Lab, Node, NodeOptions, SOON, wait_until};
@@ -149,11 +151,12 @@ fn a_process_waits_for_room_on_its_disk_and_serves_when_there_is_some() {
 
 /// A directory of each format and release, packed when it was new. They are never made anew: what they hold must stay
 /// readable. Those of 0.2.0 and later have a record of every kind of their release.
-const PACKED: [&str; 4] = [
+const PACKED: [&str; 5] = [
     "directory-format-1",
     "directory-format-2",
     "directory-0.2.0",
     "directory-0.3.0",
+    "directory-0.4.0",
 ];
 
 fn golden(name: &str) -> PathBuf {
@@ -229,5 +232,27 @@ async fn a_directory_of_every_format_opens_with_what_it_holds() {
         fs::remove_file(dir.path().join("SYNCED")).unwrap();
         let refusal = RocksStore::open(dir.path(), "fresh").unwrap_err();
         assert!(refusal.to_string().contains("SYNCED is missing"), "{refusal}");
+    }
+}
+
+#[test]
+fn the_directory_of_0_4_0_has_every_kind_of_record_and_no_field_is_dropped() {
+    let (dir, archive) = (tempfile::tempdir().unwrap(), golden("directory-0.4.0.tar.gz"));
+    tar(&["-C", dir.path().to_str().unwrap(), "-xzf", archive.to_str().unwrap()]);
+    let stored = RocksStore::open(dir.path(), "fresh").unwrap().state().unwrap();
+    // The first byte of a key is its kind: see `RecordKey`.
+    let kinds = BTreeSet::from_iter(stored.iter().map(|(key, _)| char::from(key[0])));
+    assert_eq!(String::from_iter(kinds), "acdghmpruy");
+
+    let state = State::from_records(stored.clone()).unwrap();
+    assert_eq!(state.joins().pools.len(), 1);
+    let encoded = state.all_records();
+    assert_eq!(encoded.len(), stored.len());
+    for record in encoded {
+        let key = record.key.escape_ascii().to_string();
+        assert!(
+            stored.contains(&(record.key, record.value.unwrap())),
+            "record {key} has changed"
+        );
     }
 }
