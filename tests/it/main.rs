@@ -25,6 +25,7 @@ mod host_names;
 mod hosts;
 mod http;
 mod import;
+mod interface;
 mod joining;
 mod keeper;
 mod layers;

@@ -1,0 +1,88 @@
+//! Environment variables. A variable counts as read if setting it changes the output of a command.
+
+use std::collections::BTreeSet;
+
+use super::command_line::entries;
+use super::facts::Facts;
+use super::sandbox::Sandbox;
+use super::snapshot::Snapshots;
+use crate::world::{Lab, Node, shown};
+
+/// Commands with the variables to try. Each names its peers or fails before it connects, so none uses the default address.
+const PROBES: &[(&str, &[&str])] = &[
+    ("agent check", &["AGENT_CONFIG"]),
+    ("agent check --config unknown", &["AGENT_LOG_FORMAT", "AGENT_LOG_LEVEL"]),
+    ("plan unknown", &["NODES"]),
+    (
+        "status --node {locked}",
+        &["NODES_PASSWORD", "NODES_PASSWORD_FILE", "NODES_USER"],
+    ),
+    ("import unknown", &["IMPORT_TO", "NODES"]),
+    (
+        "import sentinel.conf --to {node}",
+        &["IMPORT_AUTH_PASS", "IMPORT_AUTH_PASS_FILE", "IMPORT_AUTH_USER"],
+    ),
+    (
+        "import --mode observe --to {locked}",
+        &["IMPORT_TO_PASSWORD", "IMPORT_TO_PASSWORD_FILE", "IMPORT_TO_USER"],
+    ),
+    (
+        "import --from {locked} --to {node}",
+        &["IMPORT_FROM_PASSWORD", "IMPORT_FROM_PASSWORD_FILE"],
+    ),
+    (
+        "import --from {locked} --from-password-file password --to {node}",
+        &["IMPORT_FROM_USER"],
+    ),
+];
+const PASSWORD: &str = "secret";
+
+fn probe(sandbox: &Sandbox, observed: &mut Facts, command: &str, variables: &[&str]) {
+    let baseline = sandbox.run(command);
+    let is_read = |variable: &str| {
+        // Not a number, keyword, address, existing file or correct password.
+        let invalid = "?:?";
+        sandbox.run(&format!("CFGSERVER_{variable}={invalid} {command}")) != baseline
+    };
+    assert!(!is_read("UNKNOWN"), "the output of `{command}` varies");
+    for variable in variables.iter().filter(|variable| is_read(variable)) {
+        let reader = command.split(' ').next().unwrap();
+        observed.add(&format!("CFGSERVER_{variable}"), &format!("read-by={reader}"));
+    }
+}
+
+#[test]
+fn environment_variables_stay_compatible() {
+    let Some(snapshots) = Snapshots::load("environment", "0.1.0") else {
+        return;
+    };
+    let lab = Lab::bare();
+    let (mut sandbox, mut observed) = (Sandbox::new(&lab), Facts::default());
+    let locked = Node::alone(&lab);
+    // The reply is ignored: a release without users refuses this command, and every login too.
+    locked.call(&["ACL", "SETUSER", "default", &format!(">{PASSWORD}")]);
+    sandbox.define("locked", "127.0.0.1", locked.port);
+    let node = Node::alone(&lab);
+    sandbox.define("node", "127.0.0.1", node.port);
+    sandbox.write("sentinel.conf", "sentinel monitor a 127.0.0.1 {closed-port} 1\n");
+    sandbox.write("password", PASSWORD);
+    for (command, variables) in PROBES {
+        probe(&sandbox, &mut observed, command, variables);
+    }
+
+    let (pinned, entries) = (snapshots.pinned(), entries(&shown(&sandbox.run("serve -h")).1));
+    let flags = entries
+        .iter()
+        .flat_map(|entry| entry.flags())
+        .filter_map(|flag| flag.strip_prefix("--"));
+    let released = pinned.items().filter(|item| pinned.has(item, "read-by=check-config"));
+    let names = flags.chain(released.filter_map(|item| item.strip_prefix("CFGSERVER_")));
+    let names: BTreeSet<String> = names.map(|name| name.to_uppercase().replace('-', "_")).collect();
+    probe(
+        &sandbox,
+        &mut observed,
+        "check-config",
+        &Vec::from_iter(names.iter().map(String::as_str)),
+    );
+    snapshots.verify(&observed);
+}
