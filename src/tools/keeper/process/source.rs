@@ -38,6 +38,9 @@ const PATIENCE: u32 = 10;
 
 /// The end of a stream behind which the primary sends nothing until it has acknowledgements.
 const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
+const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
+/// The most pings that fit into the default `shutdown-timeout`.
+const SHUTDOWN_PINGS_MAX: usize = 10;
 
 /// Why an instance is not followed.
 #[derive(Debug, thiserror::Error)]
@@ -258,7 +261,7 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
                 let (asked, is_ahead) = kept.change(|history| {
                     let has_waited = history.is_nearly_overrun();
                     history.append(bytes);
-                    let asked = (is_primary && history.ends_with(GETACK)).then(|| history.extent().next);
+                    let asked = (is_primary && awaits_acknowledgement(history)).then(|| history.extent().next);
                     (asked, !has_waited && history.is_nearly_overrun())
                 });
                 if let Some(next) = asked {
@@ -274,6 +277,12 @@ async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: b
         }
         link.acknowledge(arrived(kept, is_primary)).await?;
     }
+}
+
+/// Whether the stream ends with a request for acknowledgements. Pings may follow it: a primary keeps sending them while it shuts down.
+fn awaits_acknowledgement(history: &History) -> bool {
+    let is_followed_by = |pings| history.ends_with(&[GETACK, &PING.repeat(pings)].concat());
+    history.ends_with(GETACK) || history.ends_with(PING) && (1..=SHUTDOWN_PINGS_MAX).any(is_followed_by)
 }
 
 /// A burst, or a large value, would cost the whole history. The instance keeps what is not read meanwhile.
@@ -307,7 +316,7 @@ fn arrived(kept: &Kept, is_primary: bool) -> u64 {
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// With thousands of groups, all looks together are this far apart.
 const LOOKS_APART: Duration = Duration::from_millis(1);
-/// A primary that stops holds writes back: nothing follows its request for acknowledgements. After one for `WAIT`, much may.
+/// A primary that stops holds writes back: only pings follow its request for acknowledgements. After one for `WAIT`, much may.
 const QUIET: Duration = Duration::from_millis(30);
 
 /// Counts the primaries that are looked at: there is a weak reference for each.
