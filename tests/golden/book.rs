@@ -17,7 +17,7 @@ const HOW: &str = "\
 # Bytes that are not printable ASCII are \\xNN; a record is the lines below its name, joined.
 # [ignored] / [changes] / [refused]: what a field that is not known does in that place.
 # [optional] / [required]: what a missing field does.
-# Regenerate with `CFGSERVER_UPDATE_EXPECTED=1 cargo test --workspace --lib golden`, and read the diff: old bytes must stay readable.
+# Regenerate with `CFGSERVER_UPDATE_EXPECTED=1 scripts/test --only unit golden`, and read the diff: old bytes must stay readable.
 ";
 
 /// One golden file in the making.

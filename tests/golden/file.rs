@@ -28,7 +28,7 @@ pub(crate) fn file(name: &str, bytes: &[u8]) {
     let first = pairs.find(|(_, (now, then))| Some(*now) != *then);
     panic!(
         "{} is not what the code writes; the first difference: {first:?}\n\
-         Regenerate with `CFGSERVER_UPDATE_EXPECTED=1 cargo test --workspace --lib golden`, and read the diff: old bytes must stay readable.",
+         Regenerate with `CFGSERVER_UPDATE_EXPECTED=1 scripts/test --only unit golden`, and read the diff: old bytes must stay readable.",
         path.display()
     );
 }

@@ -47,7 +47,8 @@ pub(crate) fn enter(words: &[String], variables: &[(&str, &str)]) -> Result<Exit
     }
     let is_root = rustix::process::geteuid().is_root();
     let mut line: Vec<&str> = Vec::new();
-    if is_root && may_be_nice() {
+    // Not beside other tests, which it would starve.
+    if is_root && std::env::var_os("NEXTEST").is_none() && may_be_nice() {
         line.extend(["nice", "-n", NICE]);
     }
     // What is inside ends with unshare, and unshare ends with us.

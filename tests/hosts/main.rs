@@ -1,6 +1,6 @@
 //! Real nodes and Redis servers on hosts of their own (network namespaces), with real faults.
 //!
-//! `cargo test --test hosts` runs a short fixed sequence; `scripts/faults` runs any, for as long as wanted. A run makes
+//! As a test binary, this runs the guides and fixed rounds of `operate` (`trials`). A run of `scripts/faults` makes
 //! an enclosure of namespaces first (`enclosure`), in it hosts (`network`, `node`, `redis`), on them clients that
 //! remember everything (`watch`), and then one fault after another (`faults`). After each, when all is well again
 //! (`well`), the books are compared with the world (`judge`). `scripts/operate` has the same hosts for a whole fleet on
@@ -45,6 +45,7 @@ mod run;
 mod scene;
 mod service;
 mod subscriber;
+mod trials;
 mod two_primaries;
 mod view;
 mod wall_clock;
@@ -63,13 +64,16 @@ const SOON: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    if words.first().is_some_and(|word| word == operate::WORD) {
-        return operate::main(&words);
+    match words.first().map(String::as_str) {
+        Some(operate::WORD) => operate::main(&words),
+        Some(guides::WORD) => guides::main(&words),
+        Some("--faults") => run_faults(&words),
+        _ => libtest_mimic::run(&libtest_mimic::Arguments::from_args(), trials::all()).exit_code(),
     }
-    if words.first().is_some_and(|word| word == guides::WORD) {
-        return guides::main(&words);
-    }
-    let options = match options::parse(&words) {
+}
+
+fn run_faults(words: &[String]) -> ExitCode {
+    let options = match options::parse(&words[1..]) {
         Ok(options) => options,
         Err(why) => {
             eprintln!("{why}\n{}", options::USAGE);
@@ -84,22 +88,13 @@ fn main() -> ExitCode {
         faults::ALL.iter().for_each(|fault| println!("{}", fault.name));
         return ExitCode::SUCCESS;
     }
-    if options.is_filtered_out() {
-        println!("\ntest result: ok. 0 passed; 0 failed; 0 ignored; 0 measured; 1 filtered out; finished in 0.00s\n");
-        return ExitCode::SUCCESS;
-    }
     if enclosure::is_inside() {
-        return run::run(&options, &words);
+        return run::run(&options, &words[1..]);
     }
-    enclosure::enter(&words, &[]).unwrap_or_else(|why| cannot(&why))
+    enclosure::enter(words, &[]).unwrap_or_else(|why| failure(&why))
 }
 
-/// There can be no hosts here. That is a failure where nothing may be skipped.
-fn cannot(why: &str) -> ExitCode {
-    if std::env::var_os("CFGSERVER_TEST_ALL").is_none() && std::env::args().len() == 1 {
-        println!("skipped: {why}");
-        return ExitCode::SUCCESS;
-    }
+fn failure(why: &str) -> ExitCode {
     eprintln!("{why}");
     ExitCode::FAILURE
 }

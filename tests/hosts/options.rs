@@ -24,8 +24,6 @@ user namespaces.
   --list           names the faults
 Without arguments: the fixed sequence of the tests.";
 
-/// What a filter of cargo test is compared with.
-const NAME: &str = "hosts::faults";
 const SHORT_KILLS: u64 = 20;
 
 pub(crate) struct Options {
@@ -40,13 +38,6 @@ pub(crate) struct Options {
     pub(crate) regions: bool,
     pub(crate) list: bool,
     pub(crate) help: bool,
-    filters: Vec<String>,
-}
-
-impl Options {
-    pub(crate) fn is_filtered_out(&self) -> bool {
-        !self.filters.is_empty() && !self.filters.iter().any(|filter| NAME.contains(filter.as_str()))
-    }
 }
 
 pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
@@ -62,7 +53,6 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
         regions: false,
         list: false,
         help: false,
-        filters: Vec::new(),
     };
     let mut rest = words.iter();
     while let Some(word) = rest.next() {
@@ -80,9 +70,7 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
             "--regions" => options.regions = true,
             "--list" => options.list = true,
             "--help" => options.help = true,
-            // What cargo test passes on to every test binary means nothing here, but for names.
-            flag if flag.starts_with('-') => {}
-            name => options.filters.push(name.to_owned()),
+            _ => return Err(format!("unknown option: {word}")),
         }
     }
     if let Some(name) = options

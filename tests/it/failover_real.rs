@@ -5,7 +5,8 @@ use std::time::Duration;
 use cfgserver::testing::fail_points::FailPoint;
 
 use crate::world::{
-    Client, Cluster, FAILOVER, Group, Lab, SOON, Subscriber, holds_for, is_long_run, now, wait_for, wait_until,
+    Client, Cluster, FAILOVER, Group, Lab, SOON, Subscriber, bench_limit, holds_for, is_long_run, now, wait_for,
+    wait_until,
 };
 
 const DOWN_AFTER_MS: u64 = 1_000;
@@ -53,7 +54,7 @@ fn one_switch_each(subscribers: &[Subscriber], group: &str) {
 }
 
 #[test]
-fn a_killed_primary_is_replaced_and_every_node_tells_the_same_story_in_the_same_order() {
+fn a_killed_primary_is_replaced_and_every_node_tells_the_same_story_in_the_same_order_timed() {
     let Some(world) = Lab::open() else { return };
     let (mut cluster, mut group) = scene(&world);
     let subscribers = cluster.subscribe();
@@ -67,8 +68,7 @@ fn a_killed_primary_is_replaced_and_every_node_tells_the_same_story_in_the_same_
         .map(|one| one.wait("+switch-master", "alpha", SOON).at)
         .min()
         .unwrap();
-    // A bound for a busy machine; the figure itself is measured by the comparison.
-    assert!(first - killed < SOON, "{:?}", first - killed);
+    bench_limit("the failover", first - killed, SOON);
     group.wait_all_follow(new);
     for one in &subscribers {
         one.wait("+failover-end", "master alpha", FAILOVER);

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use crate::world::cluster::set;
-use crate::world::{Cluster, Lab, Node, NodeOptions, SOON, Value, cfgserver, holds_for, wait_until};
+use crate::world::{Cluster, Lab, Node, NodeOptions, SOON, Value, bench_limit, cfgserver, holds_for, wait_until};
 
 /// The row of a node in `CFG NODES`; `None` when it is not listed.
 fn row(node: &Node, id: u64) -> Option<Value> {
@@ -70,10 +70,7 @@ fn three_nodes_form_one_cluster_with_one_leader() {
     let leader = cluster.leader();
     let mut ids = Vec::new();
     for node in &cluster.nodes {
-        // The first founder leads before it has added the others.
-        wait_until("all are voters", SOON, || {
-            cluster.nodes.iter().all(|other| role(node, other.id) == "voter")
-        });
+        assert!(cluster.nodes.iter().all(|other| role(node, other.id) == "voter"));
         let listed = node.call(&["CFG", "NODES"]);
         assert_eq!(listed.items().len(), 3, "{listed}");
         ids.push(node.call(&["SENTINEL", "MYID"]).text().to_owned());
@@ -366,14 +363,14 @@ fn a_founder_with_another_secret_ends_and_the_others_wait_for_it() {
 }
 
 #[test]
-fn sigterm_drains_within_two_seconds_and_a_leader_hands_over_first() {
+fn sigterm_drains_within_two_seconds_and_a_leader_hands_over_first_timed() {
     let world = Lab::bare();
     let mut cluster = Cluster::start(&world, 3);
     monitor(&cluster.nodes[0], "alpha", 11);
     let leader = cluster.leader();
     let (status, took) = cluster.nodes[leader].terminate();
     assert_eq!(status.code(), Some(0), "{status}");
-    assert!(took < Duration::from_secs(2), "{took:?}");
+    bench_limit("the shutdown", took, Duration::from_secs(2));
     let next = cluster.leader();
     assert_ne!(next, leader);
     let answer = cluster.nodes[next].call(&["SENTINEL", "SET", "alpha", "quorum", "2"]);

@@ -160,6 +160,7 @@ proptest! {
 
     #[test]
     fn any_log_leaves_a_state_that_is_what_its_records_say(choices in prop::collection::vec(any::<u8>(), 0..1_500)) {
+        crate::world::run_in_background();
         holds("state-machine", &choices);
     }
 }

@@ -347,6 +347,7 @@ proptest! {
 
     #[test]
     fn no_log_breaks_an_invariant(drafts in prop::collection::vec(draft(), 1..250)) {
+        crate::world::run_in_background();
         let (mut state, mut twin) = (State::default(), State::default());
         let upgraded = Entry::new(Command::Raise { level: LEVEL }, Timestamp(0));
         prop_assert_eq!(apply(&mut state, &upgraded), apply(&mut twin, &upgraded));

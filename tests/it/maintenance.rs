@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, holds_for, wait_until};
+use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, bench_limit, holds_for, wait_until};
 
 const DOWN_AFTER_MS: u64 = 500;
 /// Long enough for whatever must not happen.
@@ -81,7 +81,7 @@ fn off_holds_a_failover_on_every_node_and_leader_until_it_is_on_again() {
 }
 
 #[test]
-fn it_is_on_again_at_its_end_with_the_outage_as_it_stands() {
+fn it_is_on_again_at_its_end_with_the_outage_as_it_stands_timed() {
     let Some(world) = Lab::open() else { return };
     let (cluster, mut group, subscribers) = scene(&world);
     let old = group.members[0].port;
@@ -116,9 +116,13 @@ fn it_is_on_again_at_its_end_with_the_outage_as_it_stands() {
     for one in &subscribers {
         one.wait("+switch-master", &format!("alpha 127.0.0.1 {old} "), SOON);
     }
-    // Not after another down-after, nor after a failover-timeout: a bound for a busy machine.
+    // Not after another down-after, nor after a failover-timeout.
     let late_ms = unix_ms().saturating_sub(end * 1000);
-    assert!(late_ms < 5_000, "{late_ms} ms after its end");
+    bench_limit(
+        "the failover after the end",
+        Duration::from_millis(late_ms),
+        Duration::from_secs(5),
+    );
     assert_eq!(field(&cluster.nodes[0], "automatic-failover"), "on");
 }
 

@@ -4,6 +4,7 @@ mod oddities;
 mod world;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use cfgserver::core::detection::{Judgement, VoteAck};
 use cfgserver::core::model::{EventKind, InstanceRef, LinkState, Role, RunId, Setting, Sighting, Verdict};
@@ -12,13 +13,14 @@ use cfgserver::redis::Answer;
 
 use crate::fake_redis::{Deed, FakeRedis, healthy};
 use crate::servers::{SOON, Server, redis_is_missing};
+use crate::world::bench_limit;
 use world::ProbedGroup;
 
 /// Generous room for a busy machine, beyond a limit that is kept to the millisecond on an idle one.
-const SLACK_MS: u64 = 700;
+const SLACK: Duration = Duration::from_millis(700);
 
 #[tokio::test]
-async fn a_frozen_primary_is_down_after_down_after_and_up_when_it_goes_on() {
+async fn a_frozen_primary_is_down_after_down_after_and_up_when_it_goes_on_timed() {
     if redis_is_missing() {
         return;
     }
@@ -28,9 +30,11 @@ async fn a_frozen_primary_is_down_after_down_after_and_up_when_it_goes_on() {
     server.freeze();
     let seen = world.wait_down(server.address).await;
     let silence_ms = world.down_since(server.address).since(seen.ok_reply_at);
-    assert!(
-        (1_000..1_000 + SLACK_MS).contains(&silence_ms),
-        "down after {silence_ms} ms of silence"
+    assert!(silence_ms >= 1_000, "down after {silence_ms} ms of silence");
+    bench_limit(
+        "the detection",
+        Duration::from_millis(silence_ms),
+        Duration::from_secs(1) + SLACK,
     );
     let is_down = |kind: &EventKind| matches!(kind, EventKind::Down(InstanceRef::Primary { .. }));
     world.wait_event("+sdown", is_down).await;
@@ -64,7 +68,7 @@ async fn a_killed_primary_is_down_and_a_restarted_one_is_another_process() {
 }
 
 #[tokio::test]
-async fn refused_connections_shorten_the_wait_when_the_group_says_so() {
+async fn refused_connections_shorten_the_wait_when_the_group_says_so_timed() {
     if redis_is_missing() {
         return;
     }
@@ -76,7 +80,11 @@ async fn refused_connections_shorten_the_wait_when_the_group_says_so() {
     let killed_at = world.clock.now();
     world.wait_down(server.address).await;
     let took_ms = world.down_since(server.address).since(killed_at);
-    assert!(took_ms < 200 + SLACK_MS, "took {took_ms} ms");
+    bench_limit(
+        "the detection",
+        Duration::from_millis(took_ms),
+        Duration::from_millis(200) + SLACK,
+    );
 }
 
 #[tokio::test]
@@ -108,7 +116,7 @@ async fn facts_of_primary_and_replica_are_on_the_board_and_in_the_vote() {
 }
 
 #[tokio::test]
-async fn info_is_fetched_at_once_when_somebody_wants_it() {
+async fn info_is_fetched_at_once_when_somebody_wants_it_timed() {
     if redis_is_missing() {
         return;
     }
@@ -120,7 +128,12 @@ async fn info_is_fetched_at_once_when_somebody_wants_it() {
     world.board.request_info(world.group);
     world.wait_facts(server.address, |facts| facts.keys == 1).await;
     let took_ms = world.clock.now().since(asked_at);
-    assert!(took_ms < 900, "took {took_ms} ms, otherwise INFO comes after a second");
+    // The periodic INFO would come after a second.
+    bench_limit(
+        "the requested INFO",
+        Duration::from_millis(took_ms),
+        Duration::from_millis(900),
+    );
 }
 
 #[tokio::test]
@@ -161,7 +174,7 @@ async fn a_member_that_is_removed_is_left_alone() {
     let until = world.clock.now().plus(SOON.as_millis() as u64);
     while clients(&server).await.contains("probe") {
         assert!(world.clock.now() < until, "the probe is still connected");
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
@@ -193,7 +206,7 @@ async fn a_closed_connection_is_no_evidence() {
     // or it would count as refused.
     for _ in 0..27 {
         server.call(["CLIENT", "KILL", "TYPE", "normal"]).await;
-        tokio::time::sleep(std::time::Duration::from_millis(37)).await;
+        tokio::time::sleep(Duration::from_millis(37)).await;
     }
     world.wait_up(server.address).await;
     let downs = world
@@ -349,7 +362,7 @@ async fn loading_is_up_and_busy_is_not() {
 }
 
 #[tokio::test]
-async fn the_end_of_loading_is_seen_soon() {
+async fn the_end_of_loading_is_seen_soon_timed() {
     let infos = AtomicUsize::new(0);
     let fake = FakeRedis::start(move |_, _, name| match name {
         // The first one is asked for at once, the second because nothing was known.
@@ -365,10 +378,8 @@ async fn the_end_of_loading_is_seen_soon() {
     let since = world.clock.now();
     world.wait_facts(fake.address, |facts| !facts.loading).await;
     let took_ms = world.clock.now().since(since);
-    assert!(
-        took_ms < 6_000,
-        "took {took_ms} ms: the next INFO would have come after ten seconds"
-    );
+    // The periodic INFO would come after ten seconds.
+    bench_limit("the next INFO", Duration::from_millis(took_ms), Duration::from_secs(6));
 }
 
 #[tokio::test]
@@ -380,7 +391,7 @@ async fn a_node_that_stood_still_does_not_judge_by_that_time() {
     let world = ProbedGroup::watching(&server, &[Setting::DownAfterMs(1_500)]);
     world.wait_up(server.address).await;
     server.freeze();
-    world.stall(std::time::Duration::from_millis(2_000));
+    world.stall(Duration::from_millis(2_000));
     world
         .wait_event("+tilt", |kind| matches!(kind, EventKind::Tilt { entered: true }))
         .await;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -37,10 +37,7 @@ impl Sentinel {
         }
         let folder = tempfile::tempdir().expect("a folder");
         let config = folder.path().join("sentinel.conf");
-        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
-            .and_then(|listener| listener.local_addr())
-            .expect("a free port")
-            .port();
+        let port = crate::world::reserved_port();
         let text = format!("port {port}\nbind 127.0.0.1\ndir {}\n", folder.path().display());
         fs::write(&config, text).expect("a configuration");
         let process = Command::new("redis-server")

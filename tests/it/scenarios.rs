@@ -43,6 +43,7 @@ fn replay(text: &str) -> String {
 
 #[test]
 fn scenarios_go_as_written() {
+    crate::world::run_in_background();
     let update = updates_expected();
     let mut files: Vec<PathBuf> = fs::read_dir(folder())
         .unwrap()

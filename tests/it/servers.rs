@@ -8,6 +8,8 @@ use cfgserver::core::model::{Address, GroupConfig, Instant};
 use cfgserver::platform::clock::Clock;
 use cfgserver::redis::{Answer, Link, Target, request};
 
+use crate::world::reserved_port;
+
 /// Long enough for whatever should happen at once, on a machine that does other things too.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
 
@@ -45,13 +47,9 @@ fn has_line(info: &Answer, line: &str) -> bool {
 impl Server {
     /// Starts a server with these lines in its configuration, and waits until it answers.
     pub(crate) async fn start(options: &[&str]) -> Self {
-        for _ in 0..20 {
-            let mut server = Self::spawn(free_port(), options);
-            if server.answers().await {
-                return server;
-            }
-        }
-        panic!("no redis-server came up with {options:?}");
+        let mut server = Self::spawn(reserved_port(), options);
+        assert!(server.answers().await, "redis-server did not start with {options:?}");
+        server
     }
 
     /// A replica of `primary` whose link is up.
@@ -83,7 +81,7 @@ impl Server {
         }
     }
 
-    /// Waits for the first answer; false when the process ended (its port was taken meanwhile).
+    /// Waits for the first answer; false when the process ended.
     async fn answers(&mut self) -> bool {
         let clock = Clock::start();
         let until = clock.now().plus(SOON.as_millis() as u64);
@@ -193,9 +191,4 @@ fn child(folder: &std::path::Path) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap()
-}
-
-fn free_port() -> u16 {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
 }

@@ -158,21 +158,25 @@ fn versions(node: &Node) -> Vec<String> {
 
 /// By default a few groups. `CFGSERVER_UPGRADED_GROUPS=100` for a whole fleet; the figures are printed.
 #[test]
+#[ignore = "scripts/test --all"]
 fn nodes_are_upgraded_from_0_1_0_one_at_a_time_and_back_while_primaries_die() {
     upgrade_and_back("0.1.0", &["ACL", "SETUSER", "exporter", "on", "nopass", "+ping"]);
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn nodes_are_upgraded_from_0_2_0_one_at_a_time_and_back_while_primaries_die() {
     upgrade_and_back("0.2.0", &[]);
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn nodes_are_upgraded_from_0_3_0_one_at_a_time_and_back_while_primaries_die() {
     upgrade_and_back("0.3.0", &[]);
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn nodes_are_upgraded_from_0_4_0_one_at_a_time_and_back_while_primaries_die() {
     upgrade_and_back("0.4.0", &[]);
 }

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver::core::api::Write;
-use cfgserver::core::commands::{Effect, Render, Session, dispatch};
-use cfgserver::core::model::{Address, GroupName, Instant, NodeId};
-use cfgserver::core::resp::{Reply, Request};
-use cfgserver::core::sentinel::{Published, publish};
-use cfgserver::core::view::ListenerMode;
+use cfgserver_core::core::api::Write;
+use cfgserver_core::core::commands::{Effect, Render, Session, dispatch};
+use cfgserver_core::core::model::{Address, GroupName, Instant, NodeId};
+use cfgserver_core::core::resp::{Reply, Request};
+use cfgserver_core::core::sentinel::{Published, publish};
+use cfgserver_core::core::view::ListenerMode;
 
 use crate::core::Core;
 use crate::event::Event;

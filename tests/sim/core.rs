@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::model::{Address, Facts, NodeId};
+use cfgserver_core::core::model::{Address, Facts, NodeId};
 
 use crate::chance::Chance;
 use crate::event::{Event, Reached};

@@ -6,7 +6,7 @@ mod nodes;
 mod regions;
 mod traps;
 
-use cfgserver::core::model::NodeId;
+use cfgserver_core::core::model::NodeId;
 
 use crate::core::START;
 use crate::event::Event;

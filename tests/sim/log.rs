@@ -10,8 +10,8 @@ mod members;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cfgserver::core::model::{self, NodeId, Term, Timestamp};
-use cfgserver::core::state::{self, Command, Entry, Outcome, State};
+use cfgserver_core::core::model::{self, NodeId, Term, Timestamp};
+use cfgserver_core::core::state::{self, Command, Entry, Outcome, State};
 
 use crate::core::Core;
 use crate::event::Event;
@@ -216,7 +216,7 @@ impl Core {
         let text = self.named(&format!("{index}: {:?} {outcome}", entry.command));
         self.tell("log", || text);
         for event in events {
-            let published = cfgserver::core::sentinel::publish(event);
+            let published = cfgserver_core::core::sentinel::publish(event);
             let payload = String::from_utf8_lossy(&published.payload).into_owned();
             let text = self.named(&format!("    {} {payload}", published.channel));
             self.tell("log", || text);

@@ -1,23 +1,32 @@
 //! Does the net catch fish? Each known defect is switched on, and seeds are run until one finds it. A seed that fails
 //! without the defect as well proves nothing and is passed over.
 
-use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
-use cfgserver::core::defects::{Mutation, switch};
+use cfgserver_core::core::defects::{Mutation, switch};
 
-const USAGE: &str = "usage: scripts/sim [--full | --redis-clusters | --joined] --mutations [--quick] | --mutation NAME";
+use crate::runner::{Simulator, first_failure};
 
 /// Where a defect is looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Simulator {
+enum Kind {
     Fast,
     Full,
     Shards,
     Joined,
 }
 
-impl Simulator {
+impl Kind {
+    fn of(simulator: &Simulator) -> Self {
+        match simulator.name {
+            "groups" => Self::Fast,
+            "full" => Self::Full,
+            "redis_clusters" => Self::Shards,
+            "joined" => Self::Joined,
+            other => panic!("the simulator {other} has no mutations"),
+        }
+    }
+
     /// `--quick` looks for what must be found within this many seeds.
     fn quick_seeds(self) -> u64 {
         match self {
@@ -31,7 +40,7 @@ impl Simulator {
 
 /// How many seeds a defect may take: several times what it took when this was written. `None`: it is in code that this
 /// simulator does not run, or the other one finds it in less time.
-fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
+fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
     match (simulator, mutation) {
         (
             _,
@@ -43,7 +52,7 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::SlotTakenWithKeysLeft
             | Mutation::DoubleKeyReplaced
             | Mutation::SuccessorTakesWrites,
-        ) => (simulator == Simulator::Shards).then_some(300),
+        ) => (simulator == Kind::Shards).then_some(300),
         (
             _,
             Mutation::BatchesComeBack
@@ -54,10 +63,10 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::OlderWriteWins
             | Mutation::ExpiryPassedOn
             | Mutation::CopiedFromEmptySide,
-        ) => (simulator == Simulator::Joined).then_some(20_000),
-        (Simulator::Shards | Simulator::Joined, _) => None,
+        ) => (simulator == Kind::Joined).then_some(20_000),
+        (Kind::Shards | Kind::Joined, _) => None,
         (
-            Simulator::Fast,
+            Kind::Fast,
             Mutation::StageForgotten
             | Mutation::RepeatedSwitch
             | Mutation::StallJudged
@@ -67,7 +76,7 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::ServerNamedByAddress,
         ) => Some(100),
         (
-            Simulator::Fast,
+            Kind::Fast,
             Mutation::LastCopyDrained
             | Mutation::PlannedWorkNeverWaits
             | Mutation::PlannedMoveLosesWrites
@@ -81,14 +90,14 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::KeeperKeepsAll,
         ) => Some(3_000),
         (
-            Simulator::Fast,
+            Kind::Fast,
             Mutation::MovedIsApplied
             | Mutation::VotesWithoutKey
             | Mutation::PriorityZeroChosen
             | Mutation::PromotedBeside,
         ) => Some(500),
         (
-            Simulator::Fast,
+            Kind::Fast,
             Mutation::AnyProcessCompletes
             | Mutation::EventBeforeCommit
             | Mutation::OrderAfterLease
@@ -98,7 +107,7 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::OffsetIgnored,
         ) => Some(3_000),
         (
-            Simulator::Fast,
+            Kind::Fast,
             Mutation::VotesForEver
             | Mutation::SyncedForEver
             | Mutation::UnpausedOffsets
@@ -108,7 +117,7 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
         ) => Some(20_000),
         // The fast one has a model of the code that these are in.
         (
-            Simulator::Fast,
+            Kind::Fast,
             Mutation::EmptyNodeFounds
             | Mutation::OlderCopyServes
             | Mutation::VotesAtOnce
@@ -117,87 +126,63 @@ fn seeds_max(simulator: Simulator, mutation: Mutation) -> Option<u64> {
             | Mutation::SlowAnswersDropped,
         ) => None,
         (
-            Simulator::Full,
+            Kind::Full,
             Mutation::OlderCopyServes
             | Mutation::VotesAtOnce
             | Mutation::LateVoteDropped
             | Mutation::AcknowledgedUnsynced
             | Mutation::SlowAnswersDropped,
         ) => Some(100),
-        (Simulator::Full, Mutation::EventBeforeCommit) => Some(50),
-        (Simulator::Full, Mutation::EmptyNodeFounds) => Some(500),
-        (Simulator::Full, _) => None,
+        (Kind::Full, Mutation::EventBeforeCommit) => Some(50),
+        (Kind::Full, Mutation::EmptyNodeFounds) => Some(500),
+        (Kind::Full, _) => None,
     }
 }
 
-/// What is looked for.
-#[derive(Default)]
-struct Wanted {
-    only: Option<Simulator>,
+/// The options of `scripts/sim` that select mutations.
+#[derive(clap::Args)]
+#[group(skip)]
+pub(crate) struct Options {
+    #[arg(long, group = "job")]
+    mutations: bool,
+    #[arg(long, group = "job", value_parser = parse_mutation)]
+    mutation: Option<Mutation>,
+    #[arg(long, requires = "mutations")]
     quick: bool,
-    name: Option<String>,
 }
 
-impl Wanted {
-    fn parse(words: &[String]) -> Result<Self, &'static str> {
-        let mut wanted = Self::default();
-        let mut rest = words.iter();
-        while let Some(word) = rest.next() {
-            match word.as_str() {
-                "--mutations" => {}
-                "--full" => wanted.only = Some(Simulator::Full),
-                "--redis-clusters" => wanted.only = Some(Simulator::Shards),
-                "--joined" => wanted.only = Some(Simulator::Joined),
-                "--quick" => wanted.quick = true,
-                "--mutation" => wanted.name = Some(rest.next().ok_or("which?")?.clone()),
-                // What cargo test passes on means nothing here.
-                _ => {}
-            }
-        }
-        let known = |name: &String| Mutation::ALL.iter().any(|mutation| *name == format!("{mutation:?}"));
-        if wanted.name.as_ref().is_some_and(|name| !known(name)) {
-            return Err("src/core/defects.rs names them all");
-        }
-        Ok(wanted)
+fn parse_mutation(name: &str) -> Result<Mutation, &'static str> {
+    let found = Mutation::ALL
+        .into_iter()
+        .find(|mutation| name == format!("{mutation:?}"));
+    found.ok_or("src/core/defects.rs lists the names")
+}
+
+impl Options {
+    pub(crate) fn is_requested(&self) -> bool {
+        self.mutations || self.mutation.is_some()
     }
 
     /// Within how many seeds; `None`: not looked for.
-    fn seeds_max(&self, simulator: Simulator, mutation: Mutation) -> Option<u64> {
-        let limit = seeds_max(simulator, mutation)?;
-        let meant = match &self.name {
-            Some(name) => *name == format!("{mutation:?}"),
-            None => !self.quick || limit <= simulator.quick_seeds(),
-        };
-        let is_built = simulator != Simulator::Full || cfg!(feature = "sim");
-        let there = is_built && self.only.is_none_or(|only| only == simulator);
-        (meant && there).then_some(limit)
+    fn seeds_max(&self, simulator: Kind, mutation: Mutation) -> Option<u64> {
+        seeds_max(simulator, mutation).filter(|limit| match self.mutation {
+            Some(only) => only == mutation,
+            None => !self.quick || *limit <= simulator.quick_seeds(),
+        })
     }
 }
 
-pub(crate) fn main(words: &[String]) -> ExitCode {
-    match Wanted::parse(words) {
-        Ok(wanted) => run(&wanted),
-        Err(why) => {
-            eprintln!("{why}\n{USAGE}");
-            ExitCode::from(64)
-        }
-    }
-}
-
-/// Looks for them one after another, and prints a table.
-fn run(wanted: &Wanted) -> ExitCode {
+/// Looks for the mutations one after another, and prints a table.
+pub(crate) fn run(options: &Options, simulators: &[&Simulator]) -> ExitCode {
     let (mut all, mut found) = (0, 0);
     println!(
-        "{:20} {:9} {:>6} {:>6}  the rule that caught it",
+        "{:20} {:14} {:>6} {:>6}  the rule that caught it",
         "mutation", "simulator", "seed", "of"
     );
     for mutation in Mutation::ALL {
-        let simulators = [Simulator::Fast, Simulator::Full, Simulator::Shards, Simulator::Joined];
-        let limits = simulators.map(|simulator| wanted.seeds_max(simulator, mutation));
         let looked_for = simulators
-            .into_iter()
-            .zip(limits)
-            .filter_map(|(one, limit)| Some((one, limit?)));
+            .iter()
+            .filter_map(|one| Some((one, options.seeds_max(Kind::of(one), mutation)?)));
         let caught: Vec<bool> = looked_for.map(|(one, limit)| row(one, mutation, limit)).collect();
         all += u64::from(!caught.is_empty());
         found += u64::from(!caught.is_empty() && caught.iter().all(|caught| *caught));
@@ -206,41 +191,29 @@ fn run(wanted: &Wanted) -> ExitCode {
     ExitCode::from(u8::from(found < all || all == 0))
 }
 
-fn row(simulator: Simulator, mutation: Mutation, limit: u64) -> bool {
+fn row(simulator: &Simulator, mutation: Mutation, limit: u64) -> bool {
     let caught = catch(simulator, mutation, limit);
-    let (mutation, simulator) = (format!("{mutation:?}"), format!("{simulator:?}").to_lowercase());
+    let (mutation, simulator) = (format!("{mutation:?}"), simulator.name);
     let (seed, why) = match &caught {
         Some((seed, why)) => (seed.to_string(), why.as_str()),
         None => ("-".to_owned(), "NOT FOUND"),
     };
-    println!("{mutation:20} {simulator:9} {seed:>6} {limit:>6}  {why:.160}");
+    println!("{mutation:20} {simulator:14} {seed:>6} {limit:>6}  {why:.160}");
     caught.is_some()
 }
 
 /// The first seed that fails with the defect and passes without.
-fn catch(simulator: Simulator, mutation: Mutation, limit: u64) -> Option<(u64, String)> {
+fn catch(simulator: &Simulator, mutation: Mutation, limit: u64) -> Option<(u64, String)> {
     let mut from = 1;
     loop {
         switch(Some(mutation));
-        let found = hunt(simulator, from..=limit);
+        let found = first_failure(simulator, from..=limit);
         switch(None);
         let (seed, why) = found?;
-        match hunt(simulator, seed..=seed) {
+        match first_failure(simulator, seed..=seed) {
             None => return Some((seed, why)),
             Some((_, why)) => println!("seed {seed} fails without any mutation: {why:.160}"),
         }
         from = seed + 1;
-    }
-}
-
-fn hunt(simulator: Simulator, seeds: RangeInclusive<u64>) -> Option<(u64, String)> {
-    match simulator {
-        Simulator::Fast => crate::runner::hunt(seeds),
-        Simulator::Shards => crate::sweep::hunt(&crate::redis_clusters::SIMULATOR, seeds),
-        Simulator::Joined => crate::sweep::hunt(&crate::joined::SIMULATOR, seeds),
-        #[cfg(feature = "sim")]
-        Simulator::Full => crate::full::hunt(seeds),
-        #[cfg(not(feature = "sim"))]
-        Simulator::Full => None,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::model::NodeId;
+use cfgserver_core::core::model::NodeId;
 
 use crate::redis::Index;
 

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::model::{Address, GroupName, NodeId};
-use cfgserver::core::pools::Pool;
-use cfgserver::core::proxies::{ProxyReport, ProxyState};
-use cfgserver::core::ring::CharSign;
+use cfgserver_core::core::model::{Address, GroupName, NodeId};
+use cfgserver_core::core::pools::Pool;
+use cfgserver_core::core::proxies::{ProxyReport, ProxyState};
+use cfgserver_core::core::ring::CharSign;
 
 use crate::event::Event;
 use crate::fact::Fact;

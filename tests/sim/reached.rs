@@ -1,7 +1,7 @@
-//! What a sweep should reach: stages, rules, reasons. One that it never reaches is reported.
+//! The goals of the simulator of groups: the stages, rules and reasons that its sweeps must reach.
 
-use cfgserver::core::model::{Automatic, FailoverKind, Fault, ReconfStep, Setting};
-use cfgserver::core::state::{Command, MembersChange, Outcome, PlannedWorkChange};
+use cfgserver_core::core::model::{Automatic, FailoverKind, Fault, ReconfStep, Setting};
+use cfgserver_core::core::state::{Command, MembersChange, Outcome, PlannedWorkChange};
 
 use crate::faults::{KINDS, moments};
 use crate::invariants::Invariants;
@@ -137,17 +137,14 @@ const OTHERS: &[&str] = &[
     "votes: a report was not taken",
 ];
 
-/// What a sweep never reached.
-pub(crate) fn never(coverage: &Coverage) -> Vec<&'static str> {
+pub(crate) fn goals() -> Vec<&'static str> {
     let faults = KINDS.iter().map(|(_, name)| *name);
     let reasons = UNFIT.iter().chain(LOST).map(|(_, name)| *name);
-    let all = faults.chain(reasons).chain(moments()).chain(OTHERS.iter().copied());
-    let mut never: Vec<&str> = all.filter(|name| coverage.of(name) == 0).collect();
-    let rules = Invariants::names().into_iter();
-    never.extend(rules.filter(|rule| !coverage.rules.contains_key(rule)));
-    never.sort_unstable();
-    never.dedup();
-    never
+    let marks = faults.chain(reasons).chain(moments()).chain(OTHERS.iter().copied());
+    let mut goals: Vec<&str> = marks.chain(Invariants::names()).collect();
+    goals.sort_unstable();
+    goals.dedup();
+    goals
 }
 
 /// Marks what a committed command says.

@@ -28,8 +28,10 @@ impl Coverage {
         }
     }
 
-    pub(crate) fn of(&self, what: &str) -> u64 {
-        self.marks.get(what).copied().unwrap_or_default()
+    /// The situations that occurred, and the rules that had something to judge.
+    pub(crate) fn reached(&self) -> impl Iterator<Item = &'static str> {
+        let all = self.marks.iter().chain(&self.rules);
+        all.filter(|(_, count)| **count > 0).map(|(name, _)| *name)
     }
 }
 

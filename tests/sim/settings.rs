@@ -1,6 +1,6 @@
 //! What a seed decides before the run: sizes, settings, how bad the weather is.
 
-use cfgserver::core::detection::Probing;
+use cfgserver_core::core::detection::Probing;
 
 use crate::chance::Chance;
 

@@ -4,7 +4,7 @@ mod end;
 mod scene;
 pub(crate) mod setup;
 
-use cfgserver::core::model::{GroupName, NodeId};
+use cfgserver_core::core::model::{GroupName, NodeId};
 
 use crate::chance::Chance;
 use crate::clients::Clients;
@@ -228,7 +228,7 @@ impl Simulation {
             Event::FeedTick { .. } => node.feed_tick(core),
             Event::Proposed { proposal, result, .. } => node.proposed(core, proposal, result),
             Event::ProposalLimit { proposal, .. } => {
-                node.proposed(core, proposal, Err(cfgserver::core::api::WriteError::Unknown));
+                node.proposed(core, proposal, Err(cfgserver_core::core::api::WriteError::Unknown));
             }
             Event::WriteAt {
                 request, from, write, ..
@@ -253,9 +253,9 @@ impl Simulation {
             return self.core.push(at, Event::Pinged(link));
         }
         let meaning = if instance.loading(now) {
-            cfgserver::core::detection::PingAnswer::Busy
+            cfgserver_core::core::detection::PingAnswer::Busy
         } else {
-            cfgserver::core::detection::PingAnswer::Pong
+            cfgserver_core::core::detection::PingAnswer::Pong
         };
         // It takes both ways in one: the node hears at once, unless it stands still.
         self.send_to_node(node, link.answered(ProbeAnswer::Ping(meaning)));

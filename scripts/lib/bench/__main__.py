@@ -64,6 +64,8 @@ def arguments():
     parser.add_argument("--raw", default=None, help="file for the raw numbers (default: target/bench/<time>.json); "
                         "the plot is the same name with .svg")
     parser.add_argument("--binary", default=None, help="the cfgserver to measure (default: built here)")
+    parser.add_argument("--time-limits", action="store_true",
+                        help="instead, run the tests that have limits on wall time, one at a time, and enforce those limits")
     parser.add_argument("--no-install", action="store_true", help="install no packages")
     parser.add_argument("--load", default=None, help=argparse.SUPPRESS)
     given = parser.parse_args(namespace=Given())

@@ -16,28 +16,21 @@ use machine::Machine;
 use page::Page;
 
 /// The first word of the command line that means all this.
-pub(crate) const WORD: &str = "guides";
+pub(crate) const WORD: &str = "--guide";
 /// Long enough for whatever a page promises, on a slow machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs `guides`: outside of an enclosure, makes one for each guide.
+pub(crate) const ALL: [(&str, fn()); 2] = [("sentinel", sentinel::follow), ("twemproxy", twemproxy::follow)];
+
+/// Runs `--guide NAME` in an enclosure of its own.
 pub(crate) fn main(words: &[String]) -> ExitCode {
-    let all: [(&str, fn()); 2] = [("sentinel", sentinel::follow), ("twemproxy", twemproxy::follow)];
     if !enclosure::is_inside() {
-        let enter = |(name, _): &(&str, fn())| {
-            let entered = enclosure::enter(&[words[0].clone(), (*name).to_owned()], &[]);
-            entered.unwrap_or_else(|why| crate::cannot(&why)) == ExitCode::SUCCESS
-        };
-        return if all.iter().all(enter) {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        };
+        return enclosure::enter(words, &[]).unwrap_or_else(|why| crate::failure(&why));
     }
     enclosure::furnish();
     network::open();
     machine::furnish();
-    let (name, follow) = all
+    let (name, follow) = ALL
         .iter()
         .find(|(name, _)| words.get(1).is_some_and(|word| word == name))
         .unwrap();

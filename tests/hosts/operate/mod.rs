@@ -41,12 +41,12 @@ use run::Run;
 use crate::enclosure;
 use crate::moment::ms;
 
-/// A runner that woke this late says nothing about deadlines.
+/// If the runner itself woke this late, a violation is reported with a hint that the machine was overloaded.
 const STARVED_MS: u64 = 1_500;
 /// The first word of the command line that means all this.
-pub(crate) const WORD: &str = "operate";
+pub(crate) const WORD: &str = "--operate";
 
-/// Runs `operate WORDS`: outside of an enclosure, makes one and starts again in it.
+/// Runs `--operate WORDS`: outside of an enclosure, makes one and starts again in it.
 pub(crate) fn main(words: &[String]) -> ExitCode {
     let options = match options::parse(&words[1..]) {
         Ok(options) => options,
@@ -68,10 +68,7 @@ pub(crate) fn main(words: &[String]) -> ExitCode {
     }
     let programs = releases::Programs::provide();
     let entered = programs.and_then(|paths| enclosure::enter(words, &[(releases::VARIABLE, &paths)]));
-    entered.unwrap_or_else(|why| {
-        eprintln!("{why}");
-        ExitCode::FAILURE
-    })
+    entered.unwrap_or_else(|why| crate::failure(&why))
 }
 
 fn run(options: &Options, words: &[String]) -> ExitCode {
@@ -88,9 +85,12 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
     let deck = Deck::new(options.seed, options.kinds());
     let mut done = 0;
     for number in 1_u64.. {
-        let is_over = options.steps.last().is_some_and(|last| number > *last);
+        let is_over = match options.steps.iter().max() {
+            Some(last) => number > *last,
+            None => ms() >= options.minutes * 60_000,
+        };
         lost.append(&mut run.take_violations());
-        if !lost.is_empty() || ms() >= options.minutes * 60_000 || is_over {
+        if !lost.is_empty() || is_over {
             break;
         }
         if !options.steps.is_empty() && !options.steps.contains(&number) {
@@ -114,11 +114,8 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         ..
     } = run;
     clients.end();
-    if late_ms > STARVED_MS && !lost.iter().any(|text| text.contains(checks::MISSING)) {
-        // Nobody could keep a deadline.
-        for text in lost.drain(..) {
-            println!("doubtful, because the runner itself woke {late_ms} ms late: {text}");
-        }
+    if late_ms > STARVED_MS && !lost.is_empty() {
+        eprintln!("the machine was overloaded: the runner itself woke {late_ms} ms late");
     }
     // Judged at the end: a restart puts no data at risk, so the run goes on.
     for proxy in &fleet.proxies {

@@ -14,7 +14,7 @@ namespaces.
   --minutes N        begin no further round after this time [default: 1]
   --seed S           decides the steps [default: 1]
   --joined           the fleet also has joined pools, with steps of their own
-  --steps NUMBERS    only these rounds of that seed, such as 3,7
+  --steps NUMBERS    exactly these rounds of that seed, such as 3,7, however long they take
   --step NAMES       only steps of this kind; of several, such as split,cut-link, each begins in the middle of the one before
   --without NAMES    no steps of these kinds, such as restore,move
   --report FILE      counts what was done and what was under way together, in all runs with this file

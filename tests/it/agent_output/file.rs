@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::time::Duration;
 
 use cfgserver::tools::agent::{Outcome, Table};
 
 use super::folder::{AgentFolder, TEMPLATE, eventually, moved, one_at, open, refused, table, unchanged};
+use crate::world::bench_limit;
 
 #[tokio::test]
 async fn a_move_changes_one_address_and_restarts_the_proxy_once() {
@@ -126,7 +128,7 @@ async fn a_failed_restart_is_repeated_also_by_the_next_agent() {
 }
 
 #[tokio::test]
-async fn a_restart_command_may_leave_the_proxy_in_the_background() {
+async fn a_restart_command_may_leave_the_proxy_in_the_background_timed() {
     let folder = AgentFolder::new();
     folder.script("restart", "sleep 30 & echo $! > pid");
     let mut output = open(&folder.restarted("")).await;
@@ -134,7 +136,11 @@ async fn a_restart_command_may_leave_the_proxy_in_the_background() {
     let Outcome::Applied { proxy_down_ms, .. } = outcome else {
         panic!("{outcome:?}")
     };
-    assert!(proxy_down_ms < 10_000, "{proxy_down_ms}");
+    bench_limit(
+        "the restart",
+        Duration::from_millis(proxy_down_ms),
+        Duration::from_secs(10),
+    );
     let pid = folder.read("pid").trim().to_owned();
     assert!(
         fs::exists(format!("/proc/{pid}/exe")).unwrap(),

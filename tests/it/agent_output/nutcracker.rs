@@ -7,7 +7,7 @@ use std::time::Duration;
 use cfgserver::tools::agent::{Config, Outcome, Table};
 
 use super::folder::{AgentFolder, eventually, moved, open, refused, table};
-use crate::world::{Client, Lab, Redis, has_program, now};
+use crate::world::{Client, Lab, Redis, bench_limit, has_program, now};
 
 fn file(port: u16, primary: u16) -> String {
     format!(
@@ -36,7 +36,7 @@ fn get(port: u16) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_reach_the_new_primary_after_a_gap_of_milliseconds() {
+async fn clients_reach_the_new_primary_after_a_gap_of_milliseconds_timed() {
     let Some(world) = Lab::open().filter(|_| has_program("nutcracker")) else {
         return;
     };
@@ -77,8 +77,9 @@ async fn clients_reach_the_new_primary_after_a_gap_of_milliseconds() {
     }
     stop.store(true, Ordering::Relaxed);
     let longest = watching.join().unwrap();
-    eprintln!("nutcracker did not listen for {gaps:?} ms, clients saw at most {longest:?}");
-    assert!(gaps.iter().all(|gap| *gap < 1_000) && longest < Duration::from_secs(2));
+    let gap = Duration::from_millis(gaps.into_iter().max().unwrap());
+    bench_limit("the longest restart", gap, Duration::from_secs(1));
+    bench_limit("the longest pause of a client", longest, Duration::from_secs(2));
     assert_eq!(folder.read("proxy.yml"), file(port, second.port));
     output.stop().await;
     assert!(Client::connect(port).is_err(), "the proxy ends with the agent");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::drained::{group, monitor, proxies, run, start};
 use super::writer::{Writer, Written, lost};
-use crate::world::{Cluster, FAILOVER, Group, Lab, Redis, Value, number_from_environment, wait_until};
+use crate::world::{Cluster, FAILOVER, Group, Lab, Redis, Value, bench_limit, number_from_environment, wait_until};
 
 use copies::CopyWatch;
 
@@ -53,7 +53,8 @@ fn wait_moved(cluster: &Cluster, node: usize) {
 
 /// `CFGSERVER_MOVED_MIB=1024` for a group as large as in real fleets; the figures are printed.
 #[test]
-fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies() {
+#[ignore = "scripts/test --all"]
+fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies_timed() {
     let Some(world) = Lab::open() else { return };
     let mut cluster = Cluster::start(&world, 3);
     let mib = number_from_environment("CFGSERVER_MOVED_MIB", 32);
@@ -90,7 +91,7 @@ fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies() {
                 lost(redis.port, &written.acknowledged) == 0
             });
         }
-        assert!(written.longest_pause < PAUSE_MAX, "{:?}", written.longest_pause);
+        bench_limit("the longest pause", written.longest_pause, PAUSE_MAX);
     }
     println!("{mib} MiB: longest time with fewer than two copies in sync {shortage:?}");
     println!("{}", run(&cluster.nodes[0], &["history", &group.name]).1);
@@ -98,7 +99,7 @@ fn a_group_with_data_moves_under_writers_and_always_has_as_many_copies() {
 }
 
 #[test]
-fn a_group_moves_to_other_hosts_without_losing_a_write_while_the_leader_is_killed() {
+fn a_group_moves_to_other_hosts_without_losing_a_write_while_the_leader_is_killed_timed() {
     let Some(world) = Lab::open() else { return };
     let mut cluster = Cluster::start(&world, 3);
     let group = group(&world, 0);
@@ -158,5 +159,5 @@ fn a_group_moves_to_other_hosts_without_losing_a_write_while_the_leader_is_kille
     }
     let replicas = cluster.nodes[other].call(&["SENTINEL", "REPLICAS", &group.name]);
     assert_eq!(replicas.items().len(), 1, "{replicas}");
-    assert!(written.longest_pause < PAUSE_MAX, "{:?}", written.longest_pause);
+    bench_limit("the longest pause", written.longest_pause, PAUSE_MAX);
 }

@@ -7,8 +7,7 @@ use super::{import, said, shown, text};
 use crate::world::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, cfgserver, holds_for, wait_until};
 
 const NAME: &str = "orders-1";
-/// A Sentinel turns an old primary that is back only after some eight seconds. One that stood still for two seconds, on a
-/// busy machine, does nothing at all for thirty more.
+/// Sentinels repeat a split election after ten seconds, and demote a former primary only after some eight.
 const TURNED: Duration = Duration::from_secs(90);
 
 /// The fleet, its Sentinels and its nodes.
@@ -127,6 +126,12 @@ impl Scene {
 
     fn start_sentinels(&mut self, world: &Lab, lines: &str) {
         self.sentinels = (0..3).map(|_| Sentinel::start(world, lines)).collect();
+        for sentinel in &self.sentinels {
+            // After a stall of two seconds a Sentinel is in TILT mode for thirty. If the primary dies meanwhile, its replicas count as
+            // disconnected for too long, and are never promoted. More frequent INFO only shortens the waits.
+            let reply = sentinel.call(&["SENTINEL", "DEBUG", "tilt-trigger", "600000", "info-period", "1000"]);
+            assert!(reply.is_ok(), "{reply}");
+        }
         self.sentinels_settle();
         let listening = self.sentinels.iter().map(|one| Subscriber::everything(one.port));
         self.theirs = listening.collect();

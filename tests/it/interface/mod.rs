@@ -8,7 +8,7 @@
 //! here before their release is recorded:
 //!
 //! ```text
-//! CFGSERVER_RECORD_INTERFACE=1 CFGSERVER_TEST_PROGRAM=/path/to/release cargo test --test it -- interface::
+//! CFGSERVER_RECORD_INTERFACE=1 CFGSERVER_TEST_PROGRAM=/path/to/release scripts/test --only it interface::
 //! ```
 //!
 //! Recording creates missing files, and never overwrites one.

@@ -12,14 +12,16 @@ use regions::{BJ, NJ, Regions};
 use writers::Writers;
 
 macro_rules! with_releases {
-    ($($name:ident: $server:expr,)*) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $server:expr,)*) => {$(
         mod $name {
             #[test]
+            $(#[$attribute])*
             fn both_regions_become_equal_and_sums_stay_exact() {
                 super::on($server, super::become_equal);
             }
 
             #[test]
+            $(#[$attribute])*
             fn users_who_change_region_during_a_cut_find_their_newest_data() {
                 super::on($server, super::change_region);
             }
@@ -29,7 +31,9 @@ macro_rules! with_releases {
 
 with_releases! {
     redis_7: Some("redis-server".into()),
+    #[ignore = "scripts/test --all"]
     redis_8: super::release("8"),
+    #[ignore = "scripts/test --all"]
     valkey_8: super::release("valkey-8"),
     valkey_9: super::release("valkey-9"),
 }
@@ -176,7 +180,12 @@ fn a_region_that_is_empty_again_is_filled_and_never_copied_from() {
         regions.run(&["status"]).1.contains("--fill")
     });
     assert_eq!([regions.get(BJ, "right"), regions.get(NJ, "wrong")], ["", ""]);
-    regions.expect(&["joined", "carts", "--fill", "carts-bj", "--yes"], 0, "");
+    let (code, text) = regions.run(&["joined", "carts", "--fill", "carts-bj", "--yes"]);
+    // The command waits for the initial sync. It exits with 2 if the last key has not settled by then.
+    assert!(matches!(code, 0 | 2), "{code}: {text}");
+    wait_until("nothing is left to do", FAILOVER, || {
+        regions.run(&["joined", "carts"]).0 == 0
+    });
     assert_eq!(regions.wait_equal(), 1);
     assert_eq!(regions.get(BJ, "right"), "1");
 }

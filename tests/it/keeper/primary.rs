@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::{EAST, GROUP, Keeper, WEST, fleet_of_two};
 use crate::status::real::start;
-use crate::world::{FAILOVER, Lab, Node, Redis, SOON, cfgserver, now, shown, wait_until};
+use crate::world::{FAILOVER, Lab, Node, Redis, SOON, bench_limit, cfgserver, now, shown, wait_until};
+
+/// With this setting, a shutdown completes within a test only if the keeper acknowledges it.
+const WAITS_FOR_REPLICAS: &str = "shutdown-timeout 3600";
 
 /// A primary in the east, a replica in the west that gets its data through a keeper, and the node.
 struct Kept {
@@ -84,20 +87,40 @@ fn a_primary_that_begins_to_count_its_replicas_loses_its_keeper() {
 }
 
 #[test]
-fn a_primary_stops_at_once_and_a_failover_of_its_own_ends() {
+fn a_primary_stops_at_once_and_a_failover_of_its_own_ends_timed() {
     let Some(lab) = Lab::open() else { return };
-    let mut kept = Kept::start(&lab, &[]);
+    let mut kept = Kept::start(&lab, &[WAITS_FOR_REPLICAS]);
     assert!(kept.primary.call(&["FAILOVER"]).is_ok());
     let begun = now();
     assert!(kept.primary.call(&["SET", "k", "w"]).is_ok());
-    assert!(begun.elapsed() < Duration::from_millis(1_500), "{:?}", begun.elapsed());
+    bench_limit("the write", begun.elapsed(), Duration::from_millis(1_500));
     assert_eq!(kept.primary.info("role"), "master");
     assert_eq!(kept.node.primary_of(GROUP), kept.primary.port);
 
     let (mut client, begun) = (kept.primary.client().unwrap(), now());
     client.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
     wait_until("the primary has ended", SOON, || !kept.primary.is_running());
-    assert!(begun.elapsed() < Duration::from_secs(2), "{:?}", begun.elapsed());
+    bench_limit("the shutdown", begun.elapsed(), Duration::from_secs(2));
+}
+
+#[test]
+fn a_primary_stops_although_it_pings_its_replicas_during_the_shutdown() {
+    let Some(lab) = Lab::open() else { return };
+    let mut kept = Kept::start(&lab, &[WAITS_FOR_REPLICAS]);
+    let keeper = kept.keeper.process.as_mut().unwrap();
+    keeper.freeze();
+    let mut client = kept.primary.client().unwrap();
+    assert!(client.call(&["SET", "k", "w"]).is_ok());
+    client.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
+    wait_until("the shutdown has begun", SOON, || {
+        !kept.primary.info("shutdown_in_milliseconds").is_empty()
+    });
+    let offset = kept.primary.info("master_repl_offset");
+    wait_until("the primary has sent a PING", SOON, || {
+        kept.primary.info("master_repl_offset") != offset
+    });
+    keeper.thaw();
+    wait_until("the primary has exited", SOON, || !kept.primary.is_running());
 }
 
 /// An instance that cannot write a file sends its copies all the same.

@@ -109,7 +109,7 @@ pub(super) struct TestNode {
 
 /// A port that a node will listen on: kept open until then.
 pub(super) fn reserve() -> (Listener, String) {
-    let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let listener = net::listen(([127, 0, 0, 1], crate::world::reserved_port()).into()).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)
 }

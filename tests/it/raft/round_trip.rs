@@ -7,6 +7,7 @@ use cfgserver::cluster::peers::RoundTrip;
 use cfgserver::core::api::AdminRequest;
 
 use super::cluster::{leader, three, until_true};
+use crate::world::bench_limit;
 
 const USUAL_LEASE: Duration = Duration::from_millis(550);
 
@@ -46,7 +47,7 @@ async fn a_lease_grows_with_the_round_trip_that_all_nodes_are_set_to() {
 }
 
 #[tokio::test]
-async fn a_leader_relies_on_no_voter_for_longer_than_that_is_set_to() {
+async fn a_leader_relies_on_no_voter_for_longer_than_that_is_set_to_timed() {
     let lease = lease_after_the_end([800, 200, 800]).await;
-    assert!(lease < Duration::from_millis(1_500), "{lease:?}");
+    bench_limit("the lease", lease, Duration::from_millis(1_500));
 }

@@ -7,6 +7,7 @@ use cfgserver::core::model::{GroupName, Revision, Setting};
 use cfgserver::core::state::{Command, Outcome, Rejection};
 
 use super::cluster::{TestNode, monitor, three, until_true};
+use crate::world::bench_limit;
 
 const PORT: u16 = 6379;
 
@@ -110,7 +111,7 @@ async fn a_setting_waits_for_the_group_that_replaces_a_removed_one() {
 }
 
 #[tokio::test]
-async fn a_group_that_is_removed_while_it_is_set_up_is_back_with_all_settings() {
+async fn a_group_that_is_removed_while_it_is_set_up_is_back_with_all_settings_timed() {
     let nodes = three(|_| {}).await;
     nodes[0].monitor("orders", PORT).await;
     is_done(&outcome(&nodes[0], set(Setting::DownAfterMs(700))).await);
@@ -126,7 +127,7 @@ async fn a_group_that_is_removed_while_it_is_set_up_is_back_with_all_settings() 
     is_done(&outcome(&nodes[1], remove()).await);
     let asked = Instant::now();
     assert_eq!(outcome(&nodes[2], set(Setting::ParallelSyncs(3))).await, MISSING);
-    assert!(asked.elapsed() < Duration::from_secs(4));
+    bench_limit("the refusal", asked.elapsed(), Duration::from_secs(4));
     all_know(&nodes, false).await;
     end(nodes).await;
 }

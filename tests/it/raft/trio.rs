@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::cluster::{leader, three, until, until_true};
+use crate::world::bench_limit;
 
 #[tokio::test]
 async fn three_nodes_form_and_a_follower_takes_writes() {
@@ -24,7 +25,7 @@ async fn three_nodes_form_and_a_follower_takes_writes() {
 }
 
 #[tokio::test]
-async fn followers_apply_within_milliseconds_of_the_leader() {
+async fn followers_apply_within_milliseconds_of_the_leader_timed() {
     let nodes = three(|_| {}).await;
     let lead = leader(&nodes).await;
     let mut delays = Vec::new();
@@ -47,25 +48,22 @@ async fn followers_apply_within_milliseconds_of_the_leader() {
         "delay after the leader: median {median:?}, p99 {p99:?}, max {:?}",
         delays[delays.len() - 1]
     );
-    assert!(
-        median < Duration::from_millis(20),
-        "a commit must not wait for a heartbeat: {median:?}"
-    );
+    // A commit must not wait for a heartbeat.
+    bench_limit("the median delay of a commit", median, Duration::from_millis(20));
     for node in nodes {
         node.kill().await;
     }
 }
 
 #[tokio::test]
-async fn a_dead_leader_is_replaced_and_writes_go_on() {
+async fn a_dead_leader_is_replaced_and_writes_go_on_timed() {
     let mut nodes = three(|_| {}).await;
     let lead = leader(&nodes).await;
     nodes[lead].monitor("orders", 6379).await;
     nodes.remove(lead).kill().await;
     let killed = Instant::now();
     nodes[0].monitor("users", 6380).await;
-    println!("next write {:?} after the leader was killed", killed.elapsed());
-    assert!(killed.elapsed() < Duration::from_secs(20));
+    bench_limit("the next write", killed.elapsed(), Duration::from_secs(20));
     for node in nodes {
         assert!(node.knows("orders"));
         node.kill().await;

@@ -177,6 +177,7 @@ fn keys_come_back_from_a_node_that_runs_out_of_memory_half_way() {
 }
 
 #[test]
+#[ignore = "scripts/test --all"]
 fn the_slot_of_a_big_key_stays() {
     let Some(lab) = Lab::open() else { return };
     let (shards, keys) = uneven(&lab, Path::new("redis-server"), &[]);

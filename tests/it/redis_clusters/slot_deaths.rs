@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::resharding::{LISTS, RESHARD, assert_close, two_large_slots, wait_for_keys};
 use super::{NAME, Shards, Writers, expect, manage, run, status, wait_well, watcher, with_each_release};
-use crate::world::{Cluster, FAILOVER, Lab, Node, is_long_run, number_from_environment, wait_until};
+use crate::world::{Cluster, FAILOVER, Lab, Node, number_from_environment, wait_until};
 
 #[track_caller]
 fn wait_for_the_end(node: &Node) {
@@ -42,8 +42,9 @@ fn no_key_is_written_twice_when_the_giver_dies_half_way() {
 
 /// Each round makes one shard fuller, reshards, and kills another process after another time.
 #[test]
+#[ignore = "scripts/test --all"]
 fn changes_go_on_after_a_death_in_each() {
-    let rounds = number_from_environment("CFGSERVER_TEST_CHANGES", if is_long_run() { 14 } else { 3 });
+    let rounds = number_from_environment("CFGSERVER_TEST_CHANGES", 14);
     with_each_release(|lab, program| {
         // Each on a host of its own: no failover brings two primaries together, which the status would name.
         let mut shards = Shards::start(lab, program, &[&[1, 2], &[3, 4], &[7, 8]], &[]);

@@ -9,7 +9,7 @@ use cfgserver::core::state::{Command, Entry, State, apply};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Client, StandaloneServer};
-use crate::world::now;
+use crate::world::{bench_limit, now};
 
 const LOOKUP: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME shard-1\r\n";
 const ADDRESS: &str = "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n";
@@ -77,7 +77,7 @@ async fn lookups_wait_until_the_node_has_caught_up_and_hold_nobody_else_up() {
 }
 
 #[tokio::test]
-async fn lookups_that_arrive_together_wait_together_and_are_refused_in_the_end() {
+async fn lookups_that_arrive_together_wait_together_and_are_refused_in_the_end_timed() {
     let world = StandaloneServer::start();
     change(&world, |status| status.ready = false);
     let mut client = world.connect().await;
@@ -85,7 +85,8 @@ async fn lookups_that_arrive_together_wait_together_and_are_refused_in_the_end()
     client.send(LOOKUP.repeat(20)).await;
     client.expect(LOADING.repeat(20)).await;
     let took = asked.elapsed();
-    assert!(took > AT_ONCE && took < Duration::from_secs(5), "{took:?}");
+    assert!(took > AT_ONCE, "{took:?}");
+    bench_limit("20 pipelined lookups", took, Duration::from_secs(5));
 }
 
 /// As `nc` and scripts do it: everything is sent, then the answers are read.
@@ -104,7 +105,7 @@ async fn who_has_sent_all_that_it_will_is_answered_after_the_wait() {
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_cluster_long_ago_refuses_at_once() {
+async fn a_node_that_lost_its_cluster_long_ago_refuses_at_once_timed() {
     let world = StandaloneServer::start();
     // The clock of a node begins at one hour.
     change(&world, |status| {
@@ -112,12 +113,16 @@ async fn a_node_that_lost_its_cluster_long_ago_refuses_at_once() {
     });
     let mut client = world.connect().await;
     let asked = now();
-    client.ask(LOOKUP, LOADING).await;
-    assert!(asked.elapsed() < AT_ONCE);
+    client.send(format!("PING\r\n{LOOKUP}")).await;
+    client.expect("+PONG\r\n").await;
+    // A lookup that was still waiting would now succeed.
+    change(&world, |status| status.out_of_contact = None);
+    client.expect(LOADING).await;
+    bench_limit("the refusal", asked.elapsed(), AT_ONCE);
 }
 
 #[tokio::test]
-async fn a_drain_waits_for_no_better_answer() {
+async fn a_drain_waits_for_no_better_answer_timed() {
     let world = StandaloneServer::start();
     change(&world, |status| status.ready = false);
     let mut client = world.connect_seated().await;
@@ -126,7 +131,7 @@ async fn a_drain_waits_for_no_better_answer() {
     let asked = now();
     let (_, ()) = tokio::join!(world.server.drain(), async {
         client.expect(LOADING).await;
-        assert!(asked.elapsed() < AT_ONCE);
+        bench_limit("the refusal", asked.elapsed(), AT_ONCE);
         client.expect_end().await;
     });
 }

@@ -8,6 +8,7 @@ use cfgserver::node::server::ServerOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{LIMIT, StandaloneServer};
+use crate::world::{bench_limit, now};
 
 const MONITOR: &str = "SENTINEL MONITOR shard-1 127.0.0.1 6379 2\r\n";
 
@@ -142,7 +143,7 @@ async fn standstill(world: &StandaloneServer) -> u64 {
 }
 
 #[tokio::test]
-async fn a_drain_answers_what_was_read_and_closes() {
+async fn a_drain_answers_what_was_read_and_closes_timed() {
     let mut world = StandaloneServer::start();
     let mut idle = world.connect_seated().await;
     let mut subscriber = world.connect().await;
@@ -152,7 +153,8 @@ async fn a_drain_answers_what_was_read_and_closes() {
     let mut busy = world.connect().await;
     busy.send(format!("{MONITOR}PING\r\n")).await;
     let (_, answer) = world.writes.recv().await.unwrap();
-    let drained = tokio::time::timeout(Duration::from_secs(2), world.server.drain());
+    let started = now();
+    let drained = tokio::time::timeout(LIMIT, world.server.drain());
     let served = async {
         idle.expect_end().await;
         subscriber.expect_end().await;
@@ -162,19 +164,22 @@ async fn a_drain_answers_what_was_read_and_closes() {
         busy.expect_end().await;
     };
     let (drained, ()) = tokio::join!(drained, served);
-    assert!(drained.is_ok(), "the drain takes too long");
+    drained.expect("the drain ends");
+    bench_limit("the drain", started.elapsed(), Duration::from_secs(2));
     let late = cfgserver::platform::net::connect(&world.server.addresses()[0].to_string(), LIMIT).await;
     assert!(late.is_err(), "somebody was accepted after the drain");
 }
 
 #[tokio::test]
-async fn a_drain_does_not_wait_for_ever() {
+async fn a_drain_does_not_wait_for_ever_timed() {
     let mut world = StandaloneServer::start();
     let mut stuck = world.connect().await;
     stuck.send(MONITOR).await;
     let unanswered = world.writes.recv().await.unwrap();
-    let drained = tokio::time::timeout(Duration::from_millis(1500), world.server.drain()).await;
-    assert!(drained.is_ok());
+    let started = now();
+    let drained = tokio::time::timeout(LIMIT, world.server.drain()).await;
+    drained.expect("the drain ends");
+    bench_limit("the drain", started.elapsed(), Duration::from_millis(1_500));
     stuck.expect_gone().await;
     drop(unanswered);
 }

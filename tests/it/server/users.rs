@@ -9,7 +9,7 @@ use cfgserver::core::state::{Command, Entry, State, apply};
 
 use super::{Client, StandaloneServer, until};
 use crate::machine::users::set;
-use crate::world::now;
+use crate::world::{bench_limit, now};
 
 const WRONG: &str = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";
 
@@ -30,7 +30,7 @@ async fn log_in(world: &StandaloneServer, name: &str) -> Client {
 }
 
 #[tokio::test]
-async fn replies_to_wrong_passwords_come_later_each_time_and_hold_back_nobody_else() {
+async fn replies_to_wrong_passwords_come_later_each_time_and_hold_back_nobody_else_timed() {
     let world = StandaloneServer::start();
     publish(&world, vec![set("joe", "on >x +ping")]);
     let (mut guesser, mut other) = (world.connect().await, log_in(&world, "joe").await);
@@ -43,7 +43,7 @@ async fn replies_to_wrong_passwords_come_later_each_time_and_hold_back_nobody_el
     guesser.send("AUTH joe y\r\nPING\r\n").await;
     let asked = now();
     other.ask("PING\r\n", "+PONG\r\n").await;
-    assert!(asked.elapsed() < Duration::from_millis(140));
+    bench_limit("PING of another client", asked.elapsed(), Duration::from_millis(140));
     guesser.expect(format!("{WRONG}+PONG\r\n")).await;
     guesser.send("INFO stats\r\n").await;
     let info = guesser.reply().await;

@@ -14,7 +14,7 @@ use cfgserver::tools::fleet_file::Detail;
 use cfgserver::tools::status::{About, show, show_group};
 
 use super::constructed::ConstructedFleet;
-use crate::world::now;
+use crate::world::{bench_limit, now};
 
 /// `10.1.0.7`
 const LOST_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 7));
@@ -396,7 +396,7 @@ fn the_document_survives_fields_that_are_missing_or_unknown() {
 }
 
 #[test]
-fn a_thousand_pools_and_ten_thousand_groups_take_less_than_a_second() {
+fn a_thousand_pools_and_ten_thousand_groups_take_less_than_a_second_timed() {
     let pools: Vec<(String, usize)> = (0..1_000).map(|number| (format!("pool{number:03}"), 10)).collect();
     // The worst for the size: every group needs attention.
     let fleet = ConstructedFleet::fresh(&pools);
@@ -416,5 +416,5 @@ fn a_thousand_pools_and_ten_thousand_groups_take_less_than_a_second() {
     // Without optimisation everything takes many times as long.
     let limit = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 1 });
     eprintln!("{took:?}, {} bytes", text.len());
-    assert!(took < limit, "{took:?}");
+    bench_limit("the status of 10,000 groups", took, limit);
 }

@@ -44,7 +44,19 @@ impl Cluster {
         for node in &mut self.nodes {
             node.wait_ready();
         }
+        self.wait_voters();
         self.leader();
+    }
+
+    /// Waits for the end of the bootstrap: the first node is the leader before it has added the others.
+    fn wait_voters(&self) {
+        for node in &self.nodes {
+            wait_until(&format!("node {} lists all voters", node.id), SOON, || {
+                let listed = node.try_call(&["CFG", "NODES"]).unwrap_or(Value::Null);
+                let voters = listed.items().iter().filter(|row| row.field("role") == Some("voter"));
+                voters.count() >= self.nodes.len()
+            });
+        }
     }
 
     /// Waits until all running nodes agree on a running leader; answers its place in `nodes`.

@@ -14,6 +14,7 @@ mod ports;
 mod process;
 mod redis;
 mod subscriber;
+mod timing;
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -26,9 +27,11 @@ pub(crate) use contents::{conflicting_write, contents, differences};
 pub(crate) use folders::Folders;
 pub(crate) use group::Group;
 pub(crate) use node::{Node, NodeOptions, cfgserver, program, shown};
+pub(crate) use ports::reserved_port;
 pub(crate) use process::Process;
 pub(crate) use redis::{Redis, release};
 pub(crate) use subscriber::{Heard, Subscriber};
+pub(crate) use timing::bench_limit;
 
 /// Long enough for whatever should happen at once, on a machine that does other things too.
 pub(crate) const SOON: Duration = Duration::from_secs(20);
@@ -188,13 +191,15 @@ pub(crate) fn wait_until(what: &str, limit: Duration, mut condition: impl FnMut(
 /// Waits for a value; fails with `what` when it does not come in time.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut value: impl FnMut() -> Option<T>) -> T {
-    let deadline = now() + limit;
+    let started = now();
     loop {
         if let Some(value) = value() {
             return value;
         }
-        assert!(now() < deadline, "not within {limit:?}: {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        let waited = now() - started;
+        assert!(waited < limit, "not within {limit:?}: {what}");
+        // Many conditions start a process or ask for INFO: polling them at a constant 5 ms would keep a core busy.
+        std::thread::sleep((waited / 4).clamp(Duration::from_millis(5), Duration::from_millis(50)));
     }
 }
 
@@ -216,4 +221,9 @@ pub(crate) fn number_from_environment(name: &str, default: usize) -> usize {
 /// Whether the run is `scripts/test --all`, which has time for the whole of what otherwise is a sample.
 pub(crate) fn is_long_run() -> bool {
     std::env::var_os("CFGSERVER_TEST_LONG").is_some()
+}
+
+/// Lowers the CPU priority of this thread, so that a long computation does not delay the real processes of other tests.
+pub(crate) fn run_in_background() {
+    _ = rustix::process::nice(19);
 }

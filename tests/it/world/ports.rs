@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{LazyLock, Mutex};
 
 /// Below the range that the kernel draws the ports of outgoing connections from.
 const LOW: u16 = 20_000;
@@ -36,6 +37,13 @@ impl Ports {
         }
         panic!("no free port on 127.0.0.1");
     }
+}
+
+/// A port that stays reserved until this process exits. A server can restart on it, whereas the kernel may give a port of its own
+/// choice to another test meanwhile.
+pub(crate) fn reserved_port() -> u16 {
+    static PORTS: LazyLock<Mutex<Ports>> = LazyLock::new(Mutex::default);
+    PORTS.lock().unwrap().take()
 }
 
 /// Processes start at different places, so that a port is not used again right after its process ended.

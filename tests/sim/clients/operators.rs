@@ -1,8 +1,8 @@
 //! Operators, and the way of a write: `raft::write`.
 
-use cfgserver::core::api::{AdminRequest, Write, WriteError, WriteReply};
-use cfgserver::core::commands::{Effect, dispatch};
-use cfgserver::core::model::NodeId;
+use cfgserver_core::core::api::{AdminRequest, Write, WriteError, WriteReply};
+use cfgserver_core::core::commands::{Effect, dispatch};
+use cfgserver_core::core::model::NodeId;
 
 use super::{RETRY_MS, WRITE_MS, Writing, session, with_view, words};
 use crate::core::Core;

@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
-use cfgserver::core::model::{Address, PlannedWork};
-use cfgserver::core::state::Regions;
+use cfgserver_core::core::model::{Address, PlannedWork};
+use cfgserver_core::core::state::Regions;
 
 use crate::world::setup::{SPARES, SPARES_FROM};
 use crate::world::{Simulation, group_name};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cfgserver::core::commands::{Effect, Session, dispatch};
-use cfgserver::core::model::{Address, GroupName, NodeId};
-use cfgserver::core::resp::{Decoder, Limits, encode};
-use cfgserver::core::sentinel::Published;
+use cfgserver_core::core::commands::{Effect, Session, dispatch};
+use cfgserver_core::core::model::{Address, GroupName, NodeId};
+use cfgserver_core::core::resp::{Decoder, Limits, encode};
+use cfgserver_core::core::sentinel::Published;
 
 use super::{session, with_view};
 use crate::doubles::{Action, Bdrp, Double, Netease};

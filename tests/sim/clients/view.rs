@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use cfgserver::core::model::Instant;
-use cfgserver::core::view::{NoFiles, Stats, View};
+use cfgserver_core::core::model::Instant;
+use cfgserver_core::core::view::{NoFiles, Stats, View};
 
 use crate::core::Core;
 use crate::node::Node;
 
 struct Nobody;
 
-impl cfgserver::core::view::Clients for Nobody {
+impl cfgserver_core::core::view::Clients for Nobody {
     fn list(&self) -> String {
         String::new()
     }

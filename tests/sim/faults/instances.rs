@@ -1,6 +1,6 @@
 //! What goes wrong with instances.
 
-use cfgserver::core::model::NodeId;
+use cfgserver_core::core::model::NodeId;
 
 use super::Fault;
 use crate::event::Event;
@@ -190,7 +190,10 @@ impl Simulation {
     }
 
     /// An instance of another group, or of nobody here: what it has, whose it is, whom it follows.
-    pub(super) fn stranger(&mut self, who: Index) -> (u32, Option<usize>, Option<cfgserver::core::model::Address>) {
+    pub(super) fn stranger(
+        &mut self,
+        who: Index,
+    ) -> (u32, Option<usize>, Option<cfgserver_core::core::model::Address>) {
         let groups = self.core.settings.groups.len();
         let other = self.core.chance.index(groups);
         let own = self.core.fleet.servers[who].home;

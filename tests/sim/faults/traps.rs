@@ -1,8 +1,8 @@
 //! Things that happen at the worst moment: right after a commit or an order of a failover.
 
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::model::{GroupId, NodeId};
-use cfgserver::core::state::{Command, Outcome};
+use cfgserver_core::core::failover_planner::Order;
+use cfgserver_core::core::model::{GroupId, NodeId};
+use cfgserver_core::core::state::{Command, Outcome};
 
 use super::Fault;
 use crate::event::Event;

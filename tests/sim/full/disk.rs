@@ -7,10 +7,10 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver::cluster::storage::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
-use cfgserver::core::state::Record;
-use cfgserver::platform::lock;
-use cfgserver::testing::host::Host;
+use cfgserver_core::core::state::Record;
+use cfgserver_node::cluster::storage::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
+use cfgserver_node::platform::lock;
+use cfgserver_node::testing::host::Host;
 use memory::{MemoryStore, Syncing};
 use tokio::sync::Notify;
 

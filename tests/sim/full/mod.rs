@@ -1,7 +1,6 @@
 //! The full simulator: whole nodes, openraft included, in a simulated network; a seed decides everything.
 //!
 //! ```text
-//! runner   seeds: replay with a story, sweep, twice
 //! world    one run: hosts, phases (calm, trial, chaos, heal), what is checked after each step
 //! node     a node as a host: its process starts, ends, is killed, stands still
 //! ledger   what the nodes apply: one log, one state at each place of it
@@ -12,9 +11,9 @@
 //! story    what nodes log, with simulated time
 //! ```
 //!
-//! One simulation per thread. Machines are [`cfgserver::testing::host::Host`]s: whoever runs on one should be run by
-//! `Host::run` (then chance, wall clock, name and standing still are the machine's) and use `cfgserver::platform::net` for its
-//! sockets (then [`cfgserver::testing::network_faults`] cuts hold bytes back as TCP does, and do not lose them).
+//! One simulation per thread. Machines are [`cfgserver_node::testing::host::Host`]s: whoever runs on one should be run by
+//! `Host::run` (then chance, wall clock, name and standing still are the machine's) and use `cfgserver_node::platform::net` for its
+//! sockets (then [`cfgserver_node::testing::network_faults`] cuts hold bytes back as TCP does, and do not lose them).
 
 mod check;
 pub(crate) mod clients;
@@ -24,27 +23,87 @@ pub(crate) mod instances;
 mod leadership;
 mod ledger;
 mod node;
-mod panics;
-mod runner;
 mod scene;
 mod story;
 mod world;
 
-#[cfg(feature = "mutations")]
-pub(crate) use runner::hunt;
-pub(crate) use runner::main;
+use tracing_subscriber::layer::SubscriberExt;
 
-/// The surroundings of the nodes, against themselves; the name of each check that fails.
-pub(crate) fn checks() -> Vec<&'static str> {
-    let crowd: (&str, fn()) = (
-        "a dead primary is replaced, and everybody is told",
+use crate::runner::{Run, Simulator};
+use crate::{panics, record};
+use story::Story;
+use world::SimulatedCluster;
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "full",
+    command: "scripts/sim --full",
+    regression_seeds: &[],
+    seeds: 6,
+    goals,
+    rare_goals: &[
+        "fault: node killed",
+        "fault: leader killed",
+        "fault: node restarted",
+        "fault: node pause",
+        "fault: node isolated",
+        "fault: leader isolated",
+        "fault: node cut from instances",
+        "fault: primary with a minority",
+        "fault: clients cut from a node",
+        "fault: slow links",
+        "fault: wiped disk",
+        "fault: node added",
+        "fault: node removed",
+        "fault: primary hang",
+        "fault: primary flap",
+        "fault: primary emptied",
+        "fault: old primary back, old leader cut off",
+        "fault: host down",
+        "fault: moved by hand",
+        "trial: idle",
+    ],
+    long_sweep: 500,
+    run,
+};
+
+fn goals() -> Vec<&'static str> {
+    let faults = faults::KINDS.iter().map(|(_, name)| *name);
+    let mut goals: Vec<&str> = faults.chain(world::trial_names()).chain(["commit: complete"]).collect();
+    goals.dedup();
+    goals
+}
+
+fn run(seed: u64, story: record::Story) -> Run {
+    let story = if story.is_kept() {
+        Story::kept()
+    } else {
+        Story::default()
+    };
+    let log = tracing_subscriber::registry().with(story.clone());
+    tracing::subscriber::with_default(log, || {
+        let mut world = None;
+        let result = panics::catch(|| world.insert(SimulatedCluster::new(seed, story.clone())).run());
+        let (coverage, fingerprint) = world.map_or_else(Default::default, |mut world| {
+            (
+                std::mem::take(&mut world.coverage),
+                vec![world.now(), world.ledger.digest()],
+            )
+        });
+        Run {
+            result,
+            coverage,
+            fingerprint,
+            story: story.into_lines(),
+        }
+    })
+}
+
+/// Tests of the simulated network, instances and clients themselves.
+pub(crate) fn model_tests() -> impl Iterator<Item = (&'static str, fn())> {
+    let clients: (&str, fn()) = (
+        "all clients learn that a dead primary was replaced",
         clients::check::a_dead_primary_is_replaced,
     );
-    let all = check::CHECKS
-        .iter()
-        .chain(instances::check::CHECKS)
-        .copied()
-        .chain([crowd]);
-    let fails = |check: &fn()| std::panic::catch_unwind(check).is_err();
-    all.filter(|(_, check)| fails(check)).map(|(name, _)| name).collect()
+    let others = check::CHECKS.iter().chain(instances::check::CHECKS);
+    others.copied().chain([clients])
 }

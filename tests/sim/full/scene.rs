@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cfgserver::core::model::{Address, GroupId, NodeId, Sighting, Term};
-use cfgserver::core::state::{Entry, State};
-use cfgserver::testing::network_faults;
+use cfgserver_core::core::model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_core::core::state::{Entry, State};
+use cfgserver_node::testing::network_faults;
 
 use super::clients::Clients;
 use super::ledger::Ledger;

@@ -3,10 +3,10 @@
 use std::fmt::{Debug, Write};
 use std::sync::{Arc, Mutex};
 
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::model::{GroupId, RunId};
-use cfgserver::core::state::State;
-use cfgserver::testing::host::Host;
+use cfgserver_core::core::failover_planner::Order;
+use cfgserver_core::core::model::{GroupId, RunId};
+use cfgserver_core::core::state::State;
+use cfgserver_node::testing::host::Host;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};

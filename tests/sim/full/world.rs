@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cfgserver::cluster::consensus::Tuning;
-use cfgserver::core::api::AdminRequest;
-use cfgserver::core::model::{GroupId, NodeId, Timestamp};
-use cfgserver::testing::network_faults;
+use cfgserver_core::core::api::AdminRequest;
+use cfgserver_core::core::model::{GroupId, NodeId, Timestamp};
+use cfgserver_node::cluster::consensus::Tuning;
+use cfgserver_node::testing::network_faults;
 use turmoil::Sim;
 
 use super::clients::Clients;
@@ -21,13 +21,13 @@ use super::instances::Instances;
 use super::leadership::Leaderships;
 use super::ledger::Ledger;
 use super::node::{self, Machine};
-use super::panics;
 use super::scene::Moment;
 use super::story::Story;
 use crate::chance::Chance;
 use crate::core::{Core, START};
 use crate::fact::Fact;
 use crate::invariants::{Invariants, Scene};
+use crate::panics;
 use crate::record::Coverage;
 use crate::settings::Settings;
 use crate::world::setup;
@@ -416,10 +416,10 @@ impl SimulatedCluster {
     /// The brake may hold a failover, and an operator may have turned it off for a while: that wait is added.
     fn quiet_limit(&self) -> u64 {
         let state = self.ledger.state();
-        let wall = Timestamp(cfgserver::testing::host::EPOCH_MS + self.now() - START);
+        let wall = Timestamp(cfgserver_node::testing::host::EPOCH_MS + self.now() - START);
         let held = state
             .groups()
-            .filter_map(|group| cfgserver::core::failover_planner::held_until(group, wall));
+            .filter_map(|group| cfgserver_core::core::failover_planner::held_until(group, wall));
         let held = held.map(|until| until.0.saturating_sub(wall.0));
         // It ends by the clock of the node that leads.
         let latest = Timestamp(wall.0 - machines::SKEW_MS);
@@ -450,8 +450,8 @@ impl SimulatedCluster {
     }
 }
 
-fn order_name(order: &cfgserver::core::failover_planner::Order) -> &'static str {
-    use cfgserver::core::failover_planner::Order;
+fn order_name(order: &cfgserver_core::core::failover_planner::Order) -> &'static str {
+    use cfgserver_core::core::failover_planner::Order;
     match order {
         Order::StepDown { .. } | Order::Yield { .. } | Order::TakeBack => "order: of a coordinated failover",
         Order::Promote => "order: promote",

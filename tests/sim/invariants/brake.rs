@@ -1,9 +1,9 @@
 //! The brake on flapping: after two automatic switches within an hour the next ones wait, longer every time. Told by the
 //! log's own time; where a wall clock jumped nothing can be said.
 
-use cfgserver::core::failover_planner::Elsewhere;
-use cfgserver::core::model::FailoverKind;
-use cfgserver::core::state::{Command, Outcome};
+use cfgserver_core::core::failover_planner::Elsewhere;
+use cfgserver_core::core::model::FailoverKind;
+use cfgserver_core::core::state::{Command, Outcome};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::{Address, Facts, FailoverKind, Group, Lineage, LinkState, NodeId, Verdict};
-use cfgserver::core::state::{Command, Outcome, Regions, State};
+use cfgserver_core::core::model::{Address, Facts, FailoverKind, Group, Lineage, LinkState, NodeId, Verdict};
+use cfgserver_core::core::state::{Command, Outcome, Regions, State};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;

@@ -1,8 +1,8 @@
 //! Never is an instance ordered that is known to be of another group (*known identity*).
 
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::model::{Address, Facts, Group, Member};
-use cfgserver::core::state::State;
+use cfgserver_core::core::failover_planner::Order;
+use cfgserver_core::core::model::{Address, Facts, Group, Member};
+use cfgserver_core::core::state::State;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

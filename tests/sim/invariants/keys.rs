@@ -1,7 +1,7 @@
 //! Keys change their server only by a change that named the pool.
 
-use cfgserver::core::pools::{PoolConfig, PoolName};
-use cfgserver::core::state::Command;
+use cfgserver_core::core::pools::{PoolConfig, PoolName};
+use cfgserver_core::core::state::Command;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

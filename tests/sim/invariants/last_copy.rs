@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::model::{Address, Facts, Group, Verdict};
+use cfgserver_core::core::failover_planner::Order;
+use cfgserver_core::core::model::{Address, Facts, Group, Verdict};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

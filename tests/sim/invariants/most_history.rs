@@ -3,8 +3,8 @@
 //!
 //! Redis shows that from 7.0 on, and not of append-only files. Of a primary that was restarted twice, it shows the last stream only.
 
-use cfgserver::core::model::{Automatic, Group, LinkState, Mode, NodeId, Verdict};
-use cfgserver::core::state::Command;
+use cfgserver_core::core::model::{Automatic, Group, LinkState, Mode, NodeId, Verdict};
+use cfgserver_core::core::state::Command;
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;

@@ -1,7 +1,7 @@
 //! No instance with old data is promoted unless an operator says so: one that was stopped while clients wrote to its group, or
 //! that was started with an older snapshot, and has copied nothing since, may lack any number of writes.
 
-use cfgserver::core::model::FailoverKind;
+use cfgserver_core::core::model::FailoverKind;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

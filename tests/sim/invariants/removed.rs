@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::api::WriteReply;
-use cfgserver::core::model::{GroupId, Revision};
-use cfgserver::core::state::Outcome;
+use cfgserver_core::core::api::WriteReply;
+use cfgserver_core::core::model::{GroupId, Revision};
+use cfgserver_core::core::state::Outcome;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

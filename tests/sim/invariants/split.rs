@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::{Address, GroupId};
-use cfgserver::core::planned_work::SplitRow;
-use cfgserver::core::pools::SplitStage;
-use cfgserver::core::state::{Command, Outcome, PlannedWorkChange, SplitChange, State};
+use cfgserver_core::core::model::{Address, GroupId};
+use cfgserver_core::core::planned_work::SplitRow;
+use cfgserver_core::core::pools::SplitStage;
+use cfgserver_core::core::state::{Command, Outcome, PlannedWorkChange, SplitChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

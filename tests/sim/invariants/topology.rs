@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::{NodeId, Revision};
-use cfgserver::core::pools::{Pool, PoolName, Topology};
-use cfgserver::core::state::State;
+use cfgserver_core::core::model::{NodeId, Revision};
+use cfgserver_core::core::pools::{Pool, PoolName, Topology};
+use cfgserver_core::core::state::State;
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;

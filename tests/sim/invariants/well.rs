@@ -1,8 +1,8 @@
 //! After the faults: every group with an eligible replica has exactly one primary, everything follows it, and all nodes
 //! agree. That everyone was told, and that no write is held back, is asked by `chain` and `paused`.
 
-use cfgserver::core::failover_planner::Elsewhere;
-use cfgserver::core::model::{Automatic, Group, Identity, Member, Mode};
+use cfgserver_core::core::failover_planner::Elsewhere;
+use cfgserver_core::core::model::{Automatic, Group, Identity, Member, Mode};
 
 use super::{Scene, nodes};
 use crate::redis::{Index, Replica, Server};

@@ -23,16 +23,15 @@ mod scripts;
 mod server;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
-use crate::record::{Coverage, Story};
-use crate::sweep::{Run, Simulator};
+use crate::panics;
+use crate::record::Story;
+use crate::runner::{Run, Simulator};
 use world::World;
 
 pub(crate) const SIMULATOR: Simulator = Simulator {
-    name: "sim::joined",
-    replay: "scripts/sim --joined --seed",
-    kept: &[
+    name: "joined",
+    command: "scripts/sim --joined",
+    regression_seeds: &[
         120_435,
         355_818,
         454_058,
@@ -45,13 +44,32 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         2_302_014_250_000_046_760,
     ],
     seeds: 1_000,
+    goals: || GOALS.to_vec(),
+    rare_goals: &[],
+    long_sweep: 100_000,
     run,
 };
 
-fn run(seed: u64, story: Story, coverage: &mut Coverage) -> (Run, Vec<String>) {
+const GOALS: &[&str] = &[
+    "backlog: read a second time",
+    "big key: ordered",
+    "decider: handed over",
+    "filling: all keys listed",
+    "filling: values saved",
+    "key: conflict",
+    "key: copied",
+    "loss: first",
+    "loss: further",
+    "operator: asked",
+    "write: lost against a younger one",
+];
+
+fn run(seed: u64, story: Story) -> Run {
     let mut world = World::new(seed, story);
-    let end = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|_| Err("panicked".to_owned()));
-    coverage.merge(&world.coverage);
-    let last_draw = world.chance.next();
-    (Run { end, last_draw }, world.story.into_lines())
+    Run {
+        result: panics::catch(|| world.run()),
+        fingerprint: vec![world.chance.next()],
+        coverage: world.coverage,
+        story: world.story.into_lines(),
+    }
 }

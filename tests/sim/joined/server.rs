@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver::core::joined::is_own_key;
-use cfgserver::core::keepers::Ids;
+use cfgserver_core::core::joined::is_own_key;
+use cfgserver_core::core::keepers::Ids;
 
 pub(super) type Words = Vec<Bytes>;
 

@@ -1,7 +1,7 @@
 //! Two primaries, their noters, the link and the relays. The seed decides who takes the next step, and what fails.
 
-use cfgserver::core::joined::{Filling, Found, Limits, Noter, Signal, Start, Wish};
-use cfgserver::core::keepers::Ids;
+use cfgserver_core::core::joined::{Filling, Found, Limits, Noter, Signal, Start, Wish};
+use cfgserver_core::core::keepers::Ids;
 
 use super::clients::Ledger;
 use super::process::Process;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::{self, GroupConfig};
+use cfgserver_core::core::model::{self, GroupConfig};
 
 use super::Specification;
 

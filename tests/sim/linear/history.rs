@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::model::{self, GroupId, Revision, Term};
-use cfgserver::core::resp::Reply;
-use cfgserver::core::state::{Command, State};
+use cfgserver_core::core::model::{self, GroupId, Revision, Term};
+use cfgserver_core::core::resp::Reply;
+use cfgserver_core::core::state::{Command, State};
 
 use super::group::{Group, settings};
 use super::words::{Said, said};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::resp::Reply;
-use cfgserver::core::sentinel::errors;
+use cfgserver_core::core::resp::Reply;
+use cfgserver_core::core::sentinel::errors;
 
 use super::{Answer, Call, QUORUM, Seen};
 

@@ -13,13 +13,13 @@ mod wires;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::conversations::{self, JobDone, KeptScan};
-use cfgserver::core::failover_planner::OrderFault;
-use cfgserver::core::fleet::FleetRequest;
-use cfgserver::core::leadership::{ConnectionId, Job, News};
-use cfgserver::core::model::{Address, Facts, Group, GroupId, Instant, NodeId, Term};
-use cfgserver::core::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
+use cfgserver_core::core::api::{WriteError, WriteReply};
+use cfgserver_core::core::conversations::{self, JobDone, KeptScan};
+use cfgserver_core::core::failover_planner::OrderFault;
+use cfgserver_core::core::fleet::FleetRequest;
+use cfgserver_core::core::leadership::{ConnectionId, Job, News};
+use cfgserver_core::core::model::{Address, Facts, Group, GroupId, Instant, NodeId, Term};
+use cfgserver_core::core::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
 use futures_util::future::BoxFuture;
 
 use super::{Node, Waiter};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cfgserver::core::api::WriteReply;
-use cfgserver::core::model;
-use cfgserver::core::state::{State, differences};
+use cfgserver_core::core::api::WriteReply;
+use cfgserver_core::core::model;
+use cfgserver_core::core::state::{State, differences};
 
 use crate::core::Core;
 use crate::event::Event;

@@ -7,10 +7,10 @@ mod members;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::conversations::{KeptScan, LeaderSees, OrderConnection};
-use cfgserver::core::leadership::{ConnectionId, LeaderEngine, Reset};
-use cfgserver::core::model::{GroupId, Instant, NodeId, Term};
+use cfgserver_core::core::api::{WriteError, WriteReply};
+use cfgserver_core::core::conversations::{KeptScan, LeaderSees, OrderConnection};
+use cfgserver_core::core::leadership::{ConnectionId, LeaderEngine, Reset};
+use cfgserver_core::core::model::{GroupId, Instant, NodeId, Term};
 
 use crate::core::Core;
 use crate::event::Event;

@@ -19,17 +19,17 @@ pub(crate) use conversations::{Answer, Sent, TaskId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::cluster::consensus::Leadership;
-use cfgserver::core::api::{NodeStatus, WriteError, WriteReply};
-use cfgserver::core::defects::{self, Mutation};
-use cfgserver::core::detection::Probing;
-use cfgserver::core::leadership::TermVotes;
-use cfgserver::core::model::{
+use cfgserver_core::core::api::{NodeStatus, WriteError, WriteReply};
+use cfgserver_core::core::defects::{self, Mutation};
+use cfgserver_core::core::detection::Probing;
+use cfgserver_core::core::leadership::TermVotes;
+use cfgserver_core::core::model::{
     self, Address, GroupId, MyId, NodeId, NodeRole, Sighting, Sightings, Term, Times, Timestamp,
 };
-use cfgserver::core::proxies::{KnownProxies, SeenProxy};
-use cfgserver::core::state::{Entry, State};
-use cfgserver::core::view::Knowledge;
+use cfgserver_core::core::proxies::{KnownProxies, SeenProxy};
+use cfgserver_core::core::state::{Entry, State};
+use cfgserver_core::core::view::Knowledge;
+use cfgserver_node::cluster::consensus::Leadership;
 
 use crate::core::Core;
 use crate::event::Event;
@@ -221,7 +221,7 @@ impl Node {
     }
 
     /// Puts a command into the log, as the leader that it believes to be.
-    pub(crate) fn propose(&mut self, core: &mut Core, command: cfgserver::core::state::Command, waiter: Waiter) {
+    pub(crate) fn propose(&mut self, core: &mut Core, command: cfgserver_core::core::state::Command, waiter: Waiter) {
         let proposal = core.serial();
         self.waiting.insert(proposal, waiter);
         let origin = Origin {
@@ -235,7 +235,7 @@ impl Node {
             let entry = Entry::new(command.clone(), at);
             core.publishing = true;
             self.published
-                .extend(cfgserver::core::state::apply(&mut state, &entry).events);
+                .extend(cfgserver_core::core::state::apply(&mut state, &entry).events);
         }
         if !core.append(self.view.term, origin, Entry::new(command, at)) {
             core.coverage.mark("log: proposals of a stale leader");

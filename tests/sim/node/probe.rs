@@ -1,11 +1,11 @@
 //! Carries out what the real probe of an instance decides, in the world of a seed.
 
-use cfgserver::core::detection::{Cause, PingAnswer, ProbeLevel};
-use cfgserver::core::model::{Address, EventKind, GroupId, Instant, Verdict};
-use cfgserver::core::probing::{
+use cfgserver_core::core::detection::{Cause, PingAnswer, ProbeLevel};
+use cfgserver_core::core::model::{Address, EventKind, GroupId, Instant, Verdict};
+use cfgserver_core::core::probing::{
     Action, Change, Failure, FailureKind, Finding, Happening, InstanceProbe, Phase, Request, Slot, Turn,
 };
-use cfgserver::core::resp::Reply;
+use cfgserver_core::core::resp::Reply;
 
 use crate::core::Core;
 use crate::event::{Event, ProbeAnswer, ProbeLink, Reached};

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::detection::Probing;
-use cfgserver::core::model::{Address, GroupId, Instant, NodeId};
-use cfgserver::core::probing::{Action, GroupContext, Happening, ProbeSettings, Roster, RosterChange};
-use cfgserver::core::runtime_settings::RuntimeSettings;
+use cfgserver_core::core::detection::Probing;
+use cfgserver_core::core::model::{Address, GroupId, Instant, NodeId};
+use cfgserver_core::core::probing::{Action, GroupContext, Happening, ProbeSettings, Roster, RosterChange};
+use cfgserver_core::core::runtime_settings::RuntimeSettings;
 
 use crate::core::Core;
 

@@ -1,7 +1,7 @@
 //! This node's own stalls. The task that looks for them is not played: what it would have done is made up for.
 
-use cfgserver::core::model::Instant;
-use cfgserver::core::probing::{NodeHealth, ProbeSettings};
+use cfgserver_core::core::model::Instant;
+use cfgserver_core::core::probing::{NodeHealth, ProbeSettings};
 
 use crate::core::Core;
 

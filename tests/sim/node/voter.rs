@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::detection::{VoteAck, VoteReport};
-use cfgserver::core::model::{GroupId, Instant, NodeId};
-use cfgserver::core::probing::VoteReporter;
+use cfgserver_core::core::detection::{VoteAck, VoteReport};
+use cfgserver_core::core::model::{GroupId, Instant, NodeId};
+use cfgserver_core::core::probing::VoteReporter;
 
 use crate::core::Core;
 use crate::event::Event;

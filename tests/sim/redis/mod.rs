@@ -19,7 +19,7 @@ pub(crate) use server::{Conn, ConnName, Owner, Replica, Server};
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::Address;
+use cfgserver_core::core::model::Address;
 
 /// Place of an instance in the fleet.
 pub(crate) type Index = usize;
@@ -36,7 +36,6 @@ pub(crate) fn is_nowhere(primary: Address) -> bool {
 }
 
 /// An old primary follows this until its successor is promoted.
-#[cfg(feature = "sim")]
 pub(crate) const STEPPED_DOWN: Address = Address {
     ip: std::net::IpAddr::V4(std::net::Ipv4Addr::UNSPECIFIED),
     port: 0,

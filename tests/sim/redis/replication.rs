@@ -1,6 +1,6 @@
 //! Replication: who copies what from whom, and what becomes of the data.
 
-use cfgserver::redis::Answer;
+use cfgserver_node::redis::Answer;
 
 use super::server::Copied;
 use super::{Emptied, Fleet, Index, Overwritten, Replica};
@@ -427,7 +427,13 @@ impl Fleet {
     }
 
     /// SLAVEOF somebody.
-    pub(crate) fn become_replica(&mut self, who: Index, of: cfgserver::core::model::Address, ordered: bool, now: u64) {
+    pub(crate) fn become_replica(
+        &mut self,
+        who: Index,
+        of: cfgserver_core::core::model::Address,
+        ordered: bool,
+        now: u64,
+    ) {
         if self.servers[who].follows == Some(of) {
             return;
         }
@@ -444,7 +450,7 @@ impl Fleet {
     pub(crate) fn fail_over(
         &mut self,
         who: Index,
-        target: cfgserver::core::model::Address,
+        target: cfgserver_core::core::model::Address,
         ms: u64,
         now: u64,
     ) -> Answer {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::{Address, NodeId, RunId, Term};
+use cfgserver_core::core::model::{Address, NodeId, RunId, Term};
 
 use super::{Index, Keeping};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use cfgserver::core::conversations::{
+use cfgserver_core::core::conversations::{
     InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
 };
-use cfgserver::core::detection::parse_info;
-use cfgserver::core::model::{Address, Facts, InstanceLogin, NodeId, Term};
-use cfgserver::core::resp::{Reply, request};
+use cfgserver_core::core::detection::parse_info;
+use cfgserver_core::core::model::{Address, Facts, InstanceLogin, NodeId, Term};
+use cfgserver_core::core::resp::{Reply, request};
 use futures_util::future::BoxFuture;
 
 use super::server::{Index, Power};

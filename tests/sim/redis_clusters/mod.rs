@@ -24,31 +24,64 @@ mod slots;
 mod tasks;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
-use crate::record::{Coverage, Story};
-use crate::sweep::{Run, Simulator};
+use crate::panics;
+use crate::record::Story;
+use crate::runner::{Run, Simulator};
 use tasks::Sim;
 use world::World;
 
 pub(crate) const SIMULATOR: Simulator = Simulator {
-    name: "sim::redis_clusters",
-    replay: "scripts/sim --redis-clusters --seed",
-    kept: &[],
-    seeds: 4,
+    name: "redis_clusters",
+    command: "scripts/sim --redis-clusters",
+    regression_seeds: &[],
+    seeds: 20,
+    goals: || GOALS.to_vec(),
+    rare_goals: &[],
+    long_sweep: 300,
     run,
 };
 
-fn run(seed: u64, story: Story, coverage: &mut Coverage) -> (Run, Vec<String>) {
+const GOALS: &[&str] = &[
+    "accepted: apply",
+    "accepted: balance",
+    "accepted: close",
+    "accepted: drain",
+    "accepted: promote",
+    "accepted: replace",
+    "accepted: reshard",
+    "accepted: takeover",
+    "leader: dies",
+    "leader: steps down",
+    "order: FORGET",
+    "order: MEET",
+    "order: REPLICATE again",
+    "order: REPLICATE",
+    "order: RESET",
+    "promoted: FORCE",
+    "promoted: TAKEOVER",
+    "promoted: by Redis",
+    "promoted: by hand",
+    "promoted: planned",
+    "promoted: with open slots",
+    "slot: left open",
+    "slot: moved atomically",
+    "slot: moved key by key",
+    "reboot",
+];
+
+fn run(seed: u64, story: Story) -> Run {
     let sim = Sim::new(World::new(seed, story));
     operator::begin(&sim);
-    let end = catch_unwind(AssertUnwindSafe(|| sim.run())).unwrap_or_else(|_| Err("panicked".to_owned()));
+    let result = panics::catch(|| sim.run());
     sim.with(|world| {
         // Nodes and tasks refer to the world, which would never be freed.
         world.nodes.clear();
         world.spawned.clear();
-        coverage.merge(&world.coverage);
-        let last_draw = world.chance.next();
-        (Run { end, last_draw }, std::mem::take(&mut world.story).into_lines())
+        Run {
+            result,
+            fingerprint: vec![world.chance.next()],
+            coverage: std::mem::take(&mut world.coverage),
+            story: std::mem::take(&mut world.story).into_lines(),
+        }
     })
 }

@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use cfgserver::core::conversations::Request;
-use cfgserver::core::model::{Address, ClusterNodeId, PromotionKind};
-use cfgserver::core::resp::Reply;
+use cfgserver_core::core::conversations::Request;
+use cfgserver_core::core::model::{Address, ClusterNodeId, PromotionKind};
+use cfgserver_core::core::resp::Reply;
 
 use super::bus::Kind;
 use super::server::{Id, Index, Server};

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use cfgserver::core::model::{Address, Slots};
-use cfgserver::core::resp::Reply;
+use cfgserver_core::core::model::{Address, Slots};
+use cfgserver_core::core::resp::Reply;
 
 use super::bus::{Header, Kind};
 use super::replies::long;

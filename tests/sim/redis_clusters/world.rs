@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::Waker;
 
-use cfgserver::core::api::WriteReply;
-use cfgserver::core::model::{Address, Node, NodeId, PlannedWork, RedisCluster, Term, Timestamp};
-use cfgserver::core::state::{self, Command, Entry, LEVEL, PlannedWorkChange, RedisClusterChange, State};
+use cfgserver_core::core::api::WriteReply;
+use cfgserver_core::core::model::{Address, Node, NodeId, PlannedWork, RedisCluster, Term, Timestamp};
+use cfgserver_core::core::state::{self, Command, Entry, LEVEL, PlannedWorkChange, RedisClusterChange, State};
 
 use super::bus::Message;
 use super::invariants::Ledger;

@@ -159,7 +159,7 @@ impl Simulation {
         let wall = walls.min().unwrap_or_default();
         let held = state
             .groups()
-            .filter_map(|group| cfgserver::core::failover_planner::held_until(group, wall));
+            .filter_map(|group| cfgserver_core::core::failover_planner::held_until(group, wall));
         let earliest = self.nodes.iter().map(|node| node.wall(&self.core)).min();
         let earliest = earliest.unwrap_or_default();
         let off = state

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::fleet::{InstanceFacts, Surroundings, plan};
-use cfgserver::core::model::{
+use cfgserver_core::core::fleet::{InstanceFacts, Surroundings, plan};
+use cfgserver_core::core::model::{
     Address, ClusterId, FailoverRegion, GroupName, Identity, Lineage, Mode, NodeRole, RunId, Setting,
 };
-use cfgserver::core::planned_work::{GroupData, Newcomers};
-use cfgserver::core::state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, State};
+use cfgserver_core::core::planned_work::{GroupData, Newcomers};
+use cfgserver_core::core::state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, State};
 
 use super::group_name;
 use crate::core::{Core, START};

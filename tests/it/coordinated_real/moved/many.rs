@@ -6,7 +6,8 @@ use super::{NEW_HOSTS, begin_move, wait_moved};
 use crate::coordinated_real::drained::{group, monitor, run, start};
 use crate::coordinated_real::writer::{Writer, lost};
 use crate::world::{
-    Cluster, FAILOVER, Group, Heard, Lab, Redis, Subscriber, now, number_from_environment, wait_for, wait_until,
+    Cluster, FAILOVER, Group, Heard, Lab, Redis, Subscriber, bench_limit, now, number_from_environment, wait_for,
+    wait_until,
 };
 
 /// How much longer the last of many primaries may take, on a machine that does other things too.
@@ -24,6 +25,7 @@ fn copies<'a>(instances: impl Iterator<Item = &'a Redis>) -> usize {
 
 /// `CFGSERVER_MOVED_GROUPS=30 CFGSERVER_MOVED_KILLS=5 CFGSERVER_MOVED_GROUPS_MIB=32` for the whole run; the figures are printed.
 #[test]
+#[ignore = "scripts/test --all"]
 fn groups_move_while_one_leader_after_the_other_is_killed_and_nothing_is_copied_twice() {
     let Some(world) = Lab::open() else { return };
     let mut cluster = Cluster::start(&world, 3);
@@ -93,7 +95,7 @@ fn replaced_after(events: &[Heard], group: &str, killed: Instant) -> Option<Dura
 /// Some groups do not move: their primaries are replaced under the same load. `CFGSERVER_FAILED_GROUPS=100` for a run
 /// with as many as a few hosts have; the figures are printed.
 #[test]
-fn primaries_that_die_in_the_middle_of_a_move_are_replaced_as_fast_as_others() {
+fn primaries_that_die_in_the_middle_of_a_move_are_replaced_as_fast_as_others_timed() {
     let Some(world) = Lab::open() else { return };
     let mut cluster = Cluster::start(&world, 3);
     let moving = number_from_environment("CFGSERVER_FAILED_GROUPS", 3);
@@ -145,7 +147,7 @@ fn primaries_that_die_in_the_middle_of_a_move_are_replaced_as_fast_as_others() {
         moved.len(),
         others.len()
     );
-    assert!(last < other_last + SLOWER_MAX, "{last:?}, others {other_last:?}");
+    bench_limit("the last failover amid a move", last, other_last + SLOWER_MAX);
     wait_moved(&cluster, 0);
     println!("moved {:?} after the first primary died", now() - killed[0].2);
     for (group, new) in groups.iter().zip(&new) {

@@ -18,8 +18,8 @@ mod subscribers;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use cfgserver::core::state::{Command, State};
-use cfgserver::testing::host::Host;
+use cfgserver_core::core::state::{Command, State};
+use cfgserver_node::testing::host::Host;
 use turmoil::Sim;
 
 use super::instances::Instances;

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use cfgserver::core::resp::Reply;
+use cfgserver_core::core::resp::Reply;
 
 use super::Clients;
 use super::line::{Line, sleep_ms};

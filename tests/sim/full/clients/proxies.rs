@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-use cfgserver::core::model::GroupName;
-use cfgserver::core::resp::Reply;
-use cfgserver::platform::net::{Stream, connect};
+use cfgserver_core::core::model::GroupName;
+use cfgserver_core::core::resp::Reply;
+use cfgserver_node::platform::net::{Stream, connect};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Sleep;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use cfgserver::core::model::{Address, GroupName};
-use cfgserver::core::resp::Reply;
+use cfgserver_core::core::model::{Address, GroupName};
+use cfgserver_core::core::resp::Reply;
 
 use super::Clients;
 use super::line::{Line, sleep_ms, text};

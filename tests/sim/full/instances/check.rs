@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver::core::model::Address;
-use cfgserver::core::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
-use cfgserver::platform::net::{Stream, connect};
-use cfgserver::testing::host::Host;
-use cfgserver::testing::network_faults;
+use cfgserver_core::core::model::Address;
+use cfgserver_core::core::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_node::platform::net::{Stream, connect};
+use cfgserver_node::testing::host::Host;
+use cfgserver_node::testing::network_faults;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use turmoil::{Builder, Sim};
@@ -360,5 +360,5 @@ fn unknown() {
             );
         },
     );
-    assert_eq!(instances.take_coverage().of("instance: unknown command"), 1);
+    assert_eq!(instances.take_coverage().marks["instance: unknown command"], 1);
 }

@@ -10,7 +10,7 @@
 //!
 //! What the caller owes: `tcp_capacity` of the simulation in the thousands (connections that a host that is down does
 //! not take wait there), [`Instances::step`] after each step of the simulation, and [`Instances::know`] after each
-//! committed change of a group's members. Cuts are the weather's ([`cfgserver::testing::network_faults`]).
+//! committed change of a group's members. Cuts are the weather's ([`cfgserver_node::testing::network_faults`]).
 
 pub(crate) mod check;
 mod commands;
@@ -25,7 +25,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cfgserver::core::state::State;
+use cfgserver_core::core::state::State;
 use turmoil::Sim;
 
 use crate::core::START;

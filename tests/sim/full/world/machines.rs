@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cfgserver::cluster::consensus::Tuning;
-use cfgserver::cluster::peers::RoundTrip;
-use cfgserver::core::api::AdminRequest;
-use cfgserver::core::model::{NodeId, NodeRole};
-use cfgserver::node::Founding;
-use cfgserver::testing::network_faults;
+use cfgserver_core::core::api::AdminRequest;
+use cfgserver_core::core::model::{NodeId, NodeRole};
+use cfgserver_node::cluster::consensus::Tuning;
+use cfgserver_node::cluster::peers::RoundTrip;
+use cfgserver_node::node::Founding;
+use cfgserver_node::testing::network_faults;
 
 use super::super::clients::MACHINE;
 use super::super::disk::Disk;
@@ -179,7 +179,7 @@ impl SimulatedCluster {
             self.dark.insert(id, ways);
         } else {
             network_faults::refuse(at, true);
-            cfgserver::platform::net::orphan(at, &mute);
+            cfgserver_node::platform::net::orphan(at, &mute);
         }
         self.conditions.insert(id, Condition::Down);
         self.changed();
@@ -194,7 +194,7 @@ impl SimulatedCluster {
         network_faults::refuse(at, false);
         if let Some(ways) = self.dark.remove(&id) {
             ways.into_iter().for_each(|way| self.cuts.restore(way));
-            cfgserver::platform::net::forget(at);
+            cfgserver_node::platform::net::forget(at);
         }
         self.conditions.insert(id, Condition::Up);
         self.sim.bounce(at);

@@ -3,8 +3,8 @@
 //! A run has one at most, before its chaos, which seldom leaves a cluster healthy for long enough. The seed's number chooses
 //! it, so that few seeds have all of them.
 
-use cfgserver::core::api::AdminRequest;
-use cfgserver::core::model::NodeId;
+use cfgserver_core::core::api::AdminRequest;
+use cfgserver_core::core::model::NodeId;
 
 use super::super::faults::both;
 use super::super::node;

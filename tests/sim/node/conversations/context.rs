@@ -7,20 +7,20 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
-use cfgserver::core::keepers::Keepers;
-use cfgserver::core::model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
-use cfgserver::core::proxies::Registry;
-use cfgserver::core::rollout::KnownSettings;
-use cfgserver::core::state::{Command, State};
+use cfgserver_core::core::api::{WriteError, WriteReply};
+use cfgserver_core::core::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
+use cfgserver_core::core::keepers::Keepers;
+use cfgserver_core::core::model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
+use cfgserver_core::core::proxies::Registry;
+use cfgserver_core::core::rollout::KnownSettings;
+use cfgserver_core::core::state::{Command, State};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::sockets::{Given, ReplyAnswer, Socket};
 use super::wires::{Open, Wires};
 use crate::redis::ConnName;
-use cfgserver::core::redis_clusters::KnownClusters;
+use cfgserver_core::core::redis_clusters::KnownClusters;
 
 /// What a node was when its tasks went on last.
 #[derive(Default)]

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::conversations::{LinkError, Request};
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::model::{Address, RunId};
-use cfgserver::redis::Answer as Reply;
+use cfgserver_core::core::conversations::{LinkError, Request};
+use cfgserver_core::core::failover_planner::Order;
+use cfgserver_core::core::model::{Address, RunId};
+use cfgserver_node::redis::Answer as Reply;
 
 use super::context::Waiting;
 use super::wires::Open;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::failover_planner::{self, Scene};
-use cfgserver::core::leadership::{LeaderAction, PlanContext};
-use cfgserver::core::model::{Group, GroupId, Instant};
-use cfgserver::core::state::{Command, Outcome, Rejection};
+use cfgserver_core::core::api::{WriteError, WriteReply};
+use cfgserver_core::core::failover_planner::{self, Scene};
+use cfgserver_core::core::leadership::{LeaderAction, PlanContext};
+use cfgserver_core::core::model::{Group, GroupId, Instant};
+use cfgserver_core::core::state::{Command, Outcome, Rejection};
 
 use super::Reply;
 use crate::core::Core;

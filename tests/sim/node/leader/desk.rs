@@ -1,9 +1,9 @@
 //! Handing over, and what operators ask for: `node::leader::operator_requests`.
 
-use cfgserver::core::api::{Write, WriteError, WriteReply};
-use cfgserver::core::failover_planner::FailoverOptions;
-use cfgserver::core::leadership::Reset;
-use cfgserver::core::model::{GroupName, Instant, NodeId, Term};
+use cfgserver_core::core::api::{Write, WriteError, WriteReply};
+use cfgserver_core::core::failover_planner::FailoverOptions;
+use cfgserver_core::core::leadership::Reset;
+use cfgserver_core::core::model::{GroupName, Instant, NodeId, Term};
 
 use super::{LEAVE_MS, Reply};
 use crate::core::Core;

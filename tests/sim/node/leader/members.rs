@@ -1,8 +1,8 @@
 //! Changes of the membership on the leader: `raft::admin`, and the keeper that tells the state of them.
 
-use cfgserver::core::api::{AdminRequest, WriteError, WriteReply};
-use cfgserver::core::model::{NodeId, NodeRole, Term};
-use cfgserver::core::state::{Command, Outcome};
+use cfgserver_core::core::api::{AdminRequest, WriteError, WriteReply};
+use cfgserver_core::core::model::{NodeId, NodeRole, Term};
+use cfgserver_core::core::state::{Command, Outcome};
 
 use crate::core::Core;
 use crate::event::Event;

@@ -1,0 +1,27 @@
+//! The runs that belong to the test suite, for cargo-nextest and `cargo test`.
+
+use std::process::Command;
+
+use libtest_mimic::Trial;
+
+use crate::{guides, operate};
+
+/// Fixed rounds instead of a duration, so that a slow machine tests as much as a fast one.
+const OPERATE: [&str; 5] = [operate::WORD, "--seed", "1", "--steps", "1,2,3"];
+
+pub(crate) fn all() -> Vec<Trial> {
+    let guides = guides::ALL.map(|(name, _)| trial(&format!("guides::moving_from_{name}"), &[guides::WORD, name]));
+    let mut trials = Vec::from(guides);
+    trials.push(trial("operate::first_rounds", &OPERATE));
+    trials
+}
+
+/// A test that runs this binary with the given arguments.
+fn trial(name: &str, arguments: &[&str]) -> Trial {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(arguments);
+    Trial::test(name, move || match command.status()? {
+        status if status.success() => Ok(()),
+        status => Err(status.into()),
+    })
+}

@@ -1,0 +1,69 @@
+//! The simulator of groups: the real planner, failure detector, state machine and sessions, with a simulated log and network.
+
+use crate::record::Story;
+use crate::runner::{Run, Simulator};
+use crate::world::Simulation;
+use crate::{panics, reached};
+
+/// A run with more events is in a livelock.
+const EVENTS_MAX: u64 = 3_000_000;
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "groups",
+    command: "scripts/sim",
+    regression_seeds: &[
+        2_338,
+        3_061,
+        6_723,
+        10_587,
+        710_007_535,
+        720_000_096,
+        240_391_274_000_002_260,
+        240_391_274_000_006_477,
+        3_200_000_000_000_018_777,
+        3_200_000_000_000_021_433,
+        3_251_258_860_000_009_427,
+        3_251_258_860_000_010_100,
+        3_251_258_860_000_016_721,
+        3_300_000_000_000_007_621,
+        3_300_000_000_000_009_996,
+    ],
+    seeds: 500,
+    goals: reached::goals,
+    rare_goals: &[
+        "abort: candidate stayed a replica",
+        "abort: timeout",
+        "automatic switches are braked",
+        "members: held",
+        "moment: leadership handed over, and its receiver cut off",
+        "nothing automatic while it is off",
+        "operator: no leader",
+        "order: its link was replaced",
+        "unfit: cut off too long",
+        "unfit: empty",
+        "unfit: nothing received",
+        "unfit: restarted",
+        "unfit: unseen",
+    ],
+    long_sweep: 20_000,
+    run,
+};
+
+fn run(seed: u64, story: Story) -> Run {
+    let mut world = Simulation::new(seed, story);
+    let result = panics::catch(|| {
+        while !world.finished {
+            world.step()?;
+            if world.events > EVENTS_MAX {
+                return Err("the run never ends".to_owned());
+            }
+        }
+        Ok(())
+    });
+    Run {
+        result,
+        coverage: world.take_coverage(),
+        fingerprint: vec![world.core.chance.next(), world.events, world.core.now],
+        story: std::mem::take(&mut world.core.story).into_lines(),
+    }
+}
