@@ -11,7 +11,7 @@ use super::run::{ASK_EVERY, Refused, carry_out, change, is_confirmed, refused};
 use super::time;
 use crate::core::joined::{JoinedRow, JoinedStatus};
 use crate::core::keepers::{CheckReport, add_counts};
-use crate::core::model::{Age, Timestamp};
+use crate::core::model::{Age, Instant, Timestamp};
 use crate::core::text::{count, data_size, span};
 use crate::platform::clock::Clock;
 use crate::tools::ask::{DONE, FAILED, LEFT};
@@ -21,7 +21,7 @@ use crate::tools::operator::Operator;
 use crate::tools::status::{Column, Side, table};
 use crate::tools::{say_document, say_plainly};
 
-/// A command waits no longer while relays do not run.
+/// A command waits no longer while relays do not run, or make no progress.
 const STOPPED_MS: Age = 20_000;
 /// Keepers report once a second.
 const REPORTED: Duration = Duration::from_millis(2_500);
@@ -96,7 +96,7 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
                     return Ok(FAILED);
                 }
                 order(&["BIG"]).await?;
-                (status, is_copied) = wait_for_big_keys(nodes, name, before.report.held).await?;
+                (status, is_copied) = wait_for_big_keys(nodes, name).await?;
             } else if let Some(pool) = &options.fill {
                 if before.report.undecided.is_empty() {
                     return Ok(refused(nodes, &format!("no server of {name} waits for a decision")));
@@ -109,7 +109,8 @@ pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> an
                     return Ok(FAILED);
                 }
                 order(&["FILL", pool]).await?;
-                status = wait(nodes, name, is_filled).await?;
+                let (clock, mut unsettled) = (Clock::start(), Backlog::default());
+                status = wait(nodes, name, |row| is_fill_over(row, &mut unsettled, clock.now())).await?;
             }
         }
         let now = Clock::start().wall();
@@ -135,21 +136,38 @@ fn is_filled(row: &JoinedRow) -> bool {
     row.report.running >= row.pairs && row.report.filling == 0
 }
 
+/// The lowest number of pending keys so far, and when it was first reported.
+#[derive(Default)]
+struct Backlog(Option<(u64, Instant)>);
+
+impl Backlog {
+    /// Records the current number of keys; returns whether it has stopped falling.
+    fn has_stalled(&mut self, keys: u64, now: Instant) -> bool {
+        let lowest = self.0.filter(|(lowest, _)| *lowest <= keys);
+        let (_, since) = *self.0.insert(lowest.unwrap_or((keys, now)));
+        now.since(since) > STOPPED_MS
+    }
+}
+
+/// Whether `--fill` has nothing left to wait for. The last copies of an initial sync are confirmed after its end. Held keys
+/// need an operator, and clients that write in both regions can keep other keys unsettled indefinitely.
+fn is_fill_over(row: &JoinedRow, unsettled: &mut Backlog, now: Instant) -> bool {
+    let pending = row.report.unsettled.saturating_sub(row.report.held);
+    is_filled(row) && (pending == 0 || unsettled.has_stalled(pending, now))
+}
+
 /// Waits while big keys become fewer; returns whether all are copied. Other keys may never be settled while clients write.
-async fn wait_for_big_keys(nodes: &Nodes, name: &str, held: u64) -> anyhow::Result<(JoinedStatus, bool)> {
+async fn wait_for_big_keys(nodes: &Nodes, name: &str) -> anyhow::Result<(JoinedStatus, bool)> {
     let clock = Clock::start();
-    let (mut least, mut fell_at, mut held_at, mut is_copied) = (held, clock.now(), clock.now(), false);
+    let (mut held, mut held_at, mut is_copied) = (Backlog::default(), clock.now(), false);
     let is_over = |row: &JoinedRow| {
         let (now, report) = (clock.now(), &row.report);
-        if report.held < least {
-            (least, fell_at) = (report.held, now);
-        }
         if report.held > 0 || !row.is_running() {
             held_at = now;
         }
         // A new relay has not found its big keys yet in its first report.
         is_copied = row.is_level() || Duration::from_millis(now.since(held_at)) > REPORTED;
-        is_copied || now.since(fell_at) > STOPPED_MS
+        is_copied || held.has_stalled(report.held, now)
     };
     let status = wait(nodes, name, is_over).await?;
     Ok((status, is_copied))
@@ -320,4 +338,37 @@ fn show_check(check: &CheckReport) -> String {
         );
     }
     text + "Redis does not show which writes were locks with a time to live (SET NX PX), or SPOP.\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether `--fill` stops waiting after each report: its time, running initial syncs, unsettled keys and held keys.
+    fn is_over_after<const N: usize>(reports: [(Age, u64, u64, u64); N]) -> [bool; N] {
+        let mut backlog = Backlog::default();
+        reports.map(|(at, filling, unsettled, held)| {
+            let mut row = JoinedRow::default();
+            (row.pairs, row.report.running) = (1, 1);
+            (row.report.filling, row.report.unsettled, row.report.held) = (filling, unsettled, held);
+            is_fill_over(&row, &mut backlog, Instant(at))
+        })
+    }
+
+    #[test]
+    fn a_fill_waits_for_its_last_key_however_long_the_initial_sync_took() {
+        let reports = [(0, 1, 0, 0), (90_000, 1, 1, 0), (91_000, 0, 1, 0), (92_000, 0, 0, 0)];
+        assert_eq!(is_over_after(reports), [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_fill_does_not_wait_for_held_keys() {
+        assert_eq!(is_over_after([(0, 0, 3, 2), (1_000, 0, 2, 2)]), [false, true]);
+    }
+
+    #[test]
+    fn a_fill_waits_only_while_unsettled_keys_become_fewer() {
+        let reports = [(0, 0, 9, 0), (15_000, 0, 5, 0), (30_000, 0, 7, 0), (36_000, 0, 5, 0)];
+        assert_eq!(is_over_after(reports), [false, false, false, true]);
+    }
 }

@@ -180,12 +180,7 @@ fn a_region_that_is_empty_again_is_filled_and_never_copied_from() {
         regions.run(&["status"]).1.contains("--fill")
     });
     assert_eq!([regions.get(BJ, "right"), regions.get(NJ, "wrong")], ["", ""]);
-    let (code, text) = regions.run(&["joined", "carts", "--fill", "carts-bj", "--yes"]);
-    // The command waits for the initial sync. It exits with 2 if the last key has not settled by then.
-    assert!(matches!(code, 0 | 2), "{code}: {text}");
-    wait_until("nothing is left to do", FAILOVER, || {
-        regions.run(&["joined", "carts"]).0 == 0
-    });
+    regions.expect(&["joined", "carts", "--fill", "carts-bj", "--yes"], 0, "");
     assert_eq!(regions.wait_equal(), 1);
     assert_eq!(regions.get(BJ, "right"), "1");
 }
