@@ -101,6 +101,27 @@ pub(super) const KINDS: &[(Fault, &str)] = &[
 /// What every run has, beside what it draws.
 const ALWAYS: [Fault; 3] = [Fault::SlowDisk, Fault::FailingDisk, Fault::PowerCut];
 
+/// The faults of the first seeds, in place of random ones, so that the fixed sweep has every kind. Each list suits the trial
+/// and the cluster size of its seed.
+pub(super) const SCRIPTS: [&[Fault]; 8] = {
+    use Fault::*;
+    [
+        &[PrimaryCrash, ClientsFromNode, SlowLinks, ReplicaHang],
+        &[NodeAdded, PrimaryFlap, Pause, InstanceFromNodes, Stop],
+        &[WipedDisk, PrimaryHang, OneWay, ReplicaCrash],
+        &[MovedByHand, IsolateLeader, ClockJump, HostDown, Restart],
+        // Two older copies end the run before its faults.
+        &[],
+        &[OldLeader, NodeFromInstances, Kill, Stranger],
+        &[NodeRemoved, Bridge, PrimaryAndLeader, InstanceFromInstances],
+        &[PrimaryWithMinority, KillLeader, PrimaryEmptied, PauseLeader, Isolate],
+    ]
+};
+/// A scripted fault that is impossible at its time, such as the crash of a stopped instance, is postponed by this.
+const POSTPONE_MS: u64 = 250;
+/// It is dropped if it is still impossible this long after the planned end of the faults.
+const POSTPONE_MAX_MS: u64 = 30_000;
+
 /// What ends a fault.
 #[derive(Clone, Debug)]
 pub(super) enum Undo {
@@ -151,21 +172,44 @@ pub(super) fn both(one: IpAddr, others: impl IntoIterator<Item = IpAddr>) -> Vec
 }
 
 impl SimulatedCluster {
+    fn script(&self) -> Option<&'static [Fault]> {
+        SCRIPTS.get(usize::try_from(self.seed.checked_sub(1)?).ok()?).copied()
+    }
+
     /// Draws the faults of the run.
     pub(super) fn plan_faults(&mut self, from: u64, until: u64) {
-        for _ in 0..self.settings.faults {
+        let script = self.script();
+        for _ in 0..script.map_or(self.settings.faults, |_| 0) {
             let at = self.chance.within(from, until);
             let (fault, _) = *self.chance.pick(KINDS);
-            self.planned.push((at, fault));
+            self.plan(at, fault);
         }
-        for fault in ALWAYS {
+        for fault in script.unwrap_or_default().iter().chain(&ALWAYS) {
             let at = self.chance.within(from, until);
-            self.planned.push((at, fault));
+            self.plan(at, *fault);
         }
+    }
+
+    fn plan(&mut self, at: u64, fault: Fault) {
+        self.planned.push((at, fault));
         self.planned.sort_by_key(|(at, _)| *at);
     }
 
-    pub(super) fn fault(&mut self, fault: Fault) {
+    /// Injects the faults that are due; returns whether the phase of faults is over.
+    pub(super) fn inject_faults(&mut self, until: u64) -> bool {
+        let now = self.now();
+        let postpones = self.script().is_some() && now < until + POSTPONE_MAX_MS;
+        while self.planned.first().is_some_and(|(at, _)| *at <= now) {
+            let (_, fault) = self.planned.remove(0);
+            if !self.inject(fault) && postpones {
+                self.plan(now + POSTPONE_MS, fault);
+            }
+        }
+        now >= until && (!postpones || self.planned.is_empty())
+    }
+
+    /// Returns whether the fault was possible.
+    fn inject(&mut self, fault: Fault) -> bool {
         let any = self.any_member();
         let leader = self.leader().unwrap_or(any);
         let group = self.chance.index(self.settings.groups.len());
@@ -238,8 +282,7 @@ impl SimulatedCluster {
                 let back_in = replaced_in + 1_000 + lasts / 3;
                 let crashed = self.crash_instance(who, true, back_in);
                 if crashed {
-                    self.planned.push((self.now() + replaced_in, Fault::LeaderAlone));
-                    self.planned.sort_by_key(|(at, _)| *at);
+                    self.plan(self.now() + replaced_in, Fault::LeaderAlone);
                 }
                 crashed
             }),
@@ -259,6 +302,7 @@ impl SimulatedCluster {
             self.coverage.mark(name);
             self.changed();
         }
+        happened
     }
 
     /// Nothing gets through on these ways for a while.

@@ -71,7 +71,7 @@ enum Condition {
 }
 
 pub(crate) struct SimulatedCluster {
-    seed: u64,
+    pub(super) seed: u64,
     sim: Sim<'static>,
     pub(super) round_trip_ms: u64,
     /// The nodes' timeouts.
@@ -340,11 +340,7 @@ impl SimulatedCluster {
                 }
             }
             Phase::Chaos { until } => {
-                while self.planned.first().is_some_and(|(at, _)| *at <= now) {
-                    let (_, fault) = self.planned.remove(0);
-                    self.fault(fault);
-                }
-                if now >= until {
+                if self.inject_faults(until) {
                     self.heal();
                     self.phase = Phase::Heal { since: self.now() };
                 }

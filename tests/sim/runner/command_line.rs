@@ -7,8 +7,8 @@ use clap::Parser;
 
 use super::sweep::Sweep;
 use super::{Seeds, Simulator};
-use crate::SIMULATORS;
 use crate::record::Story;
+use crate::{SIMULATORS, full, groups, joined, redis_clusters};
 
 /// The first argument of a call from `scripts/sim`. Without it the binary is a test harness.
 pub(crate) const MARKER: &str = "--simulate";
@@ -47,14 +47,15 @@ impl Options {
     fn simulators(&self) -> Vec<&'static Simulator> {
         let has_seeds = self.seed.is_some() || self.seeds.is_some() || self.new.is_some();
         let choices = [
-            (self.full, "full"),
-            (self.redis_clusters, "redis_clusters"),
-            (self.joined, "joined"),
-            (has_seeds, "groups"),
+            (self.full, &full::SIMULATOR),
+            (self.redis_clusters, &redis_clusters::SIMULATOR),
+            (self.joined, &joined::SIMULATOR),
+            (has_seeds, &groups::SIMULATOR),
         ];
-        let chosen = choices.iter().find(|(is_chosen, _)| *is_chosen);
-        let is_chosen = |simulator: &&Simulator| chosen.is_none_or(|(_, name)| *name == simulator.name);
-        SIMULATORS.iter().filter(is_chosen).collect()
+        match choices.into_iter().find(|(is_chosen, _)| *is_chosen) {
+            Some((_, simulator)) => vec![simulator],
+            None => SIMULATORS.iter().collect(),
+        }
     }
 
     fn seeds(&self, simulator: &Simulator) -> Option<Seeds> {
