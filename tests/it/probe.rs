@@ -11,7 +11,7 @@ use cfgserver::core::model::{EventKind, InstanceRef, LinkState, Role, RunId, Set
 use cfgserver::core::state::{Command, MemberFacts};
 use cfgserver::redis::Answer;
 
-use crate::fake_redis::{Deed, FakeRedis, healthy};
+use crate::fake_redis::{Deed, FakeRedis, healthy, info};
 use crate::servers::{SOON, Server, redis_is_missing};
 use crate::world::bench_limit;
 use world::ProbedGroup;
@@ -121,19 +121,18 @@ async fn info_is_fetched_at_once_when_somebody_wants_it_timed() {
         return;
     }
     let server = Server::start(&[]).await;
-    let world = ProbedGroup::watching(&server, &[]);
+    let replica = Server::replica_of(&server, &[]).await;
+    let world = ProbedGroup::without_periodic_info(server.address, replica.address);
     world.wait_facts(server.address, |_| true).await;
-    let asked_at = world.clock.now();
-    server.call(["SET", "key", "value"]).await;
-    world.board.request_info(world.group);
-    world.wait_facts(server.address, |facts| facts.keys == 1).await;
-    let took_ms = world.clock.now().since(asked_at);
-    // The periodic INFO would come after a second.
-    bench_limit(
-        "the requested INFO",
-        Duration::from_millis(took_ms),
-        Duration::from_millis(900),
-    );
+    // Several rounds, because a new probe schedules its second INFO before it knows that all is well.
+    for keys in 1..=3 {
+        let asked_at = world.clock.now();
+        server.call(["SET", &format!("key-{keys}"), "value"]).await;
+        world.board.request_info(world.group);
+        world.wait_facts(server.address, |facts| facts.keys == keys).await;
+        let took = Duration::from_millis(world.clock.now().since(asked_at));
+        bench_limit("the requested INFO", took, Duration::from_millis(900));
+    }
 }
 
 #[tokio::test]
@@ -362,7 +361,7 @@ async fn loading_is_up_and_busy_is_not() {
 }
 
 #[tokio::test]
-async fn the_end_of_loading_is_seen_soon_timed() {
+async fn the_end_of_loading_is_seen_before_the_periodic_info() {
     let infos = AtomicUsize::new(0);
     let fake = FakeRedis::start(move |_, _, name| match name {
         // The first one is asked for at once, the second because nothing was known.
@@ -373,13 +372,13 @@ async fn the_end_of_loading_is_seen_soon_timed() {
         }
         _ => healthy(name),
     });
-    let world = ProbedGroup::watching_address(fake.address, &[]);
+    let replica = FakeRedis::start(|_, _, name| match name {
+        "INFO" => info("bb", "slave"),
+        _ => healthy(name),
+    });
+    let world = ProbedGroup::without_periodic_info(fake.address, replica.address);
     world.wait_facts(fake.address, |facts| facts.loading).await;
-    let since = world.clock.now();
     world.wait_facts(fake.address, |facts| !facts.loading).await;
-    let took_ms = world.clock.now().since(since);
-    // The periodic INFO would come after ten seconds.
-    bench_limit("the next INFO", Duration::from_millis(took_ms), Duration::from_secs(6));
 }
 
 #[tokio::test]

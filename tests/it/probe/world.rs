@@ -76,6 +76,21 @@ impl ProbedGroup {
     }
 
     pub(super) fn watching_address(primary: Address, settings: &[Setting]) -> Self {
+        Self::start(primary, settings, ProbeSettings::default())
+    }
+
+    /// Watches a group that gets no periodic INFO while it is healthy. It needs a replica: a lone primary is always polled.
+    pub(super) fn without_periodic_info(primary: Address, replica: Address) -> Self {
+        let probe = ProbeSettings {
+            info_every_ms: 3_600_000,
+            ..ProbeSettings::default()
+        };
+        let world = Self::start(primary, &[], probe);
+        world.learn(replica);
+        world
+    }
+
+    fn start(primary: Address, settings: &[Setting], probe: ProbeSettings) -> Self {
         let name = GroupName::new("orders").unwrap();
         let clock = Clock::start();
         let mut world = Self {
@@ -112,7 +127,7 @@ impl ProbedGroup {
             lender: Arc::default(),
             tls: Tls::default(),
             announce: world.leader.clone(),
-            settings: ProbeSettings::default(),
+            settings: probe,
         })
         .unwrap();
         world

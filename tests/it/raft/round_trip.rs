@@ -2,52 +2,57 @@
 
 use std::time::{Duration, Instant};
 
-use cfgserver::cluster::consensus::Tuning;
 use cfgserver::cluster::peers::RoundTrip;
 use cfgserver::core::api::AdminRequest;
 
-use super::cluster::{leader, three, until_true};
-use crate::world::bench_limit;
+use super::cluster::{TestNode, leader, listen_again, three, until_true};
 
 const USUAL_LEASE: Duration = Duration::from_millis(550);
 
-/// How long a leader relies on its followers after they were killed.
-async fn lease_after_the_end(round_trips_ms: [u64; 3]) -> Duration {
-    let mut nodes = three(|plan| {
-        plan.tuning = Tuning {
-            round_trip: RoundTrip::from_ms(round_trips_ms[plan.id as usize - 1]),
-            ..plan.tuning
-        };
-    })
-    .await;
+/// Three nodes with a round trip of 800 ms. The first one leads, and knows the round trip of the others.
+async fn distant_nodes() -> Vec<TestNode> {
+    let nodes = three(|plan| plan.tuning.round_trip = RoundTrip::from_ms(800)).await;
     if leader(&nodes).await != 0 {
         let away = AdminRequest::TransferLeader { to: Some(1) };
         nodes[1].admin(away).await.unwrap();
     }
-    until_true("node 1 leads", || nodes[0].handle.holds_lease()).await;
-    if round_trips_ms.iter().all(|ms| *ms > RoundTrip::USUAL_MS) {
-        until_true("node 1 has heard what the others are set to", || {
-            nodes[0].handle.lease() > USUAL_LEASE
-        })
-        .await;
-    }
-    let others: Vec<_> = nodes.drain(1..).collect();
-    let begun = Instant::now();
-    futures_util::future::join_all(others.into_iter().map(|node| node.kill())).await;
-    until_true("the lease ends", || !nodes[0].handle.holds_lease()).await;
-    let lease = begun.elapsed();
-    nodes.remove(0).kill().await;
-    lease
+    until_true("node 1 leads with the long lease", || {
+        nodes[0].handle.holds_lease() && nodes[0].handle.lease() == 4 * USUAL_LEASE
+    })
+    .await;
+    nodes
+}
+
+async fn kill_followers(nodes: &mut Vec<TestNode>) {
+    futures_util::future::join_all(nodes.drain(1..).map(TestNode::kill)).await;
 }
 
 #[tokio::test]
 async fn a_lease_grows_with_the_round_trip_that_all_nodes_are_set_to() {
-    let lease = lease_after_the_end([800, 800, 800]).await;
+    let mut nodes = distant_nodes().await;
+    let begun = Instant::now();
+    kill_followers(&mut nodes).await;
+    until_true("the lease ends", || !nodes[0].handle.holds_lease()).await;
+    let lease = begun.elapsed();
     assert!(lease > USUAL_LEASE, "{lease:?}");
+    nodes.remove(0).kill().await;
 }
 
 #[tokio::test]
-async fn a_leader_relies_on_no_voter_for_longer_than_that_is_set_to_timed() {
-    let lease = lease_after_the_end([800, 200, 800]).await;
-    bench_limit("the lease", lease, Duration::from_millis(1_500));
+async fn a_leader_relies_on_no_voter_for_longer_than_that_is_set_to() {
+    let mut nodes = distant_nodes().await;
+    let near = nodes.remove(1);
+    let address = near.address.clone();
+    let mut plan = near.kill().await;
+    plan.tuning.round_trip = RoundTrip::default();
+    nodes.push(TestNode::start(plan, listen_again(&address).await).await.unwrap());
+    until_true("node 1 leads with the lease of node 2", || {
+        nodes[0].handle.holds_lease() && nodes[0].handle.lease() == USUAL_LEASE
+    })
+    .await;
+    kill_followers(&mut nodes).await;
+    // Every answered request was sent before the kill, so a slow machine cannot fail this.
+    tokio::time::sleep(USUAL_LEASE).await;
+    assert!(!nodes[0].handle.holds_lease());
+    nodes.remove(0).kill().await;
 }

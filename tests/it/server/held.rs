@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver::core::api::{NodeStatus, PeerStatus};
-use cfgserver::core::model::{Address, GroupName, MyId, Node, NodeId, NodeRole, Timestamp};
+use cfgserver::core::model::{Address, GroupName, Instant, MyId, Node, NodeId, NodeRole, Timestamp};
 use cfgserver::core::state::{Command, Entry, State, apply};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -83,7 +83,10 @@ async fn lookups_that_arrive_together_wait_together_and_are_refused_in_the_end_t
     let mut client = world.connect().await;
     let asked = now();
     client.send(LOOKUP.repeat(20)).await;
-    client.expect(LOADING.repeat(20)).await;
+    client.expect(LOADING).await;
+    // A lookup that was still waiting would now succeed.
+    change(&world, |status| status.ready = true);
+    client.expect(LOADING.repeat(19)).await;
     let took = asked.elapsed();
     assert!(took > AT_ONCE, "{took:?}");
     bench_limit("20 pipelined lookups", took, Duration::from_secs(5));
@@ -108,9 +111,7 @@ async fn who_has_sent_all_that_it_will_is_answered_after_the_wait() {
 async fn a_node_that_lost_its_cluster_long_ago_refuses_at_once_timed() {
     let world = StandaloneServer::start();
     // The clock of a node begins at one hour.
-    change(&world, |status| {
-        status.out_of_contact = Some(cfgserver::core::model::Instant(1))
-    });
+    change(&world, |status| status.out_of_contact = Some(Instant(1)));
     let mut client = world.connect().await;
     let asked = now();
     client.send(format!("PING\r\n{LOOKUP}")).await;
@@ -122,16 +123,16 @@ async fn a_node_that_lost_its_cluster_long_ago_refuses_at_once_timed() {
 }
 
 #[tokio::test]
-async fn a_drain_waits_for_no_better_answer_timed() {
+async fn a_drain_waits_for_no_better_answer() {
     let world = StandaloneServer::start();
-    change(&world, |status| status.ready = false);
+    // Lookups wait until a second after this instant, so only the drain can end the wait.
+    change(&world, |status| status.out_of_contact = Some(Instant(24 * 3_600_000)));
     let mut client = world.connect_seated().await;
-    client.send(LOOKUP).await;
+    client.send(format!("PING\r\n{LOOKUP}")).await;
+    client.expect("+PONG\r\n").await;
     expect_silence(&mut client).await;
-    let asked = now();
     let (_, ()) = tokio::join!(world.server.drain(), async {
         client.expect(LOADING).await;
-        bench_limit("the refusal", asked.elapsed(), AT_ONCE);
         client.expect_end().await;
     });
 }

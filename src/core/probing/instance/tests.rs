@@ -421,3 +421,27 @@ fn a_verdict_is_published_before_the_vote_and_announced_under_the_role_on_record
         "the new primary is down"
     );
 }
+
+#[test]
+fn requested_info_is_sent_at_once_even_if_the_group_is_already_alert() {
+    let mut bench = bench(1);
+    bench.run(5_000, well(1));
+    for _ in 0..3 {
+        bench.done();
+        let now = bench.now;
+        bench.follow(|context| context.request_info(now));
+        assert_eq!(bench.count(Info), 1);
+        bench.run(100, well(1));
+    }
+}
+
+#[test]
+fn a_loading_instance_is_asked_for_info_every_second() {
+    let mut bench = bench(1);
+    bench.run(10_000, |slot, request| match request {
+        Info => Some(Reply::bulk("run_id:aa\r\nloading:1\r\nrole:master\r\n")),
+        request => well(1)(slot, request),
+    });
+    let infos = bench.count(Info);
+    assert!((9..=11).contains(&infos), "{infos} in ten seconds");
+}
