@@ -159,14 +159,16 @@ fn fleet_of_two(east: u16, west: u16) -> String {
 
 /// Runs both tests with the server of a release.
 macro_rules! with_releases {
-    ($($name:ident: $server:expr,)*) => {$(
+    ($($(#[$attribute:meta])* $name:ident: $server:expr,)*) => {$(
         mod $name {
             #[test]
+            $(#[$attribute])*
             fn a_region_goes_on_where_it_was_although_the_primary_has_forgotten_that() {
                 super::goes_on_where_it_was($server);
             }
 
             #[test]
+            $(#[$attribute])*
             fn primaries_move_to_the_other_region_and_back_without_a_copy_of_all_data() {
                 super::moves_there_and_back($server);
             }
@@ -178,6 +180,7 @@ with_releases! {
     redis_6: crate::world::release("6.2"),
     redis_7: Some("redis-server".into()),
     redis_8: crate::world::release("8"),
+    #[ignore = "scripts/test --all"]
     valkey_8: crate::world::release("valkey-8"),
     valkey_9: crate::world::release("valkey-9"),
 }

@@ -3,6 +3,8 @@
 
 mod agent;
 mod agent_output;
+#[cfg(feature = "rocksdb")]
+mod archives;
 mod backup;
 mod badinput;
 mod chain;

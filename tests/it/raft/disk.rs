@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::Arc;
 
 use cfgserver::cluster::consensus::{Failure, Formation};
@@ -12,6 +11,7 @@ use cfgserver::cluster::storage::{Meta, RocksStore, Store};
 use cfgserver::core::api::AdminRequest;
 use cfgserver::core::state::State;
 
+use crate::archives;
 use crate::golden::{Book, updates_expected};
 use crate::world::{FAILOVER, Lab, Node, NodeOptions, SOON, wait_until};
 
@@ -159,17 +159,8 @@ const PACKED: [&str; 5] = [
     "directory-0.4.0",
 ];
 
-fn golden(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
-}
-
-fn tar(arguments: &[&str]) {
-    let status = Command::new("tar").args(arguments).status().unwrap();
-    assert!(status.success(), "tar {arguments:?}");
-}
-
 /// Packs a directory with tables, a log, a purge and a snapshot.
-async fn write_archive(archive: &str) {
+async fn write_archive(name: &str) {
     let made = tempfile::tempdir().unwrap();
     let begin = || {
         let mut plan = plan(made.path());
@@ -186,8 +177,7 @@ async fn write_archive(archive: &str) {
         }
         drop(node.kill().await);
     }
-    let dir = made.path().to_str().unwrap();
-    tar(&["-C", dir, "--exclude=LOG*", "--exclude=OPTIONS*", "-czf", archive, "."]);
+    archives::pack(name, made.path());
 }
 
 /// All that a directory holds, as text.
@@ -209,13 +199,11 @@ fn content(file: &str, store: &RocksStore) -> Book {
 #[tokio::test]
 async fn a_directory_of_every_format_opens_with_what_it_holds() {
     for name in PACKED {
-        let archive = golden(&format!("{name}.tar.gz"));
-        let archive = archive.to_str().unwrap();
-        if updates_expected() && !Path::new(archive).exists() {
-            write_archive(archive).await;
+        if updates_expected() && !archives::path(name).exists() {
+            write_archive(name).await;
         }
         let dir = tempfile::tempdir().unwrap();
-        tar(&["-C", dir.path().to_str().unwrap(), "-xzf", archive]);
+        archives::unpack(name, dir.path());
         let store = RocksStore::open(dir.path(), "fresh").unwrap();
         content(&format!("{name}.txt"), &store).close();
         drop(store);
@@ -237,8 +225,8 @@ async fn a_directory_of_every_format_opens_with_what_it_holds() {
 
 #[test]
 fn the_directory_of_0_4_0_has_every_kind_of_record_and_no_field_is_dropped() {
-    let (dir, archive) = (tempfile::tempdir().unwrap(), golden("directory-0.4.0.tar.gz"));
-    tar(&["-C", dir.path().to_str().unwrap(), "-xzf", archive.to_str().unwrap()]);
+    let dir = tempfile::tempdir().unwrap();
+    archives::unpack("directory-0.4.0", dir.path());
     let stored = RocksStore::open(dir.path(), "fresh").unwrap().state().unwrap();
     // The first byte of a key is its kind: see `RecordKey`.
     let kinds = BTreeSet::from_iter(stored.iter().map(|(key, _)| char::from(key[0])));

@@ -7,6 +7,7 @@ use cfgserver::core::model::{Address, Event, EventKind, Group, GroupName, Revisi
 use cfgserver::core::state::{Command, Entry, State, apply};
 use cfgserver::node::events::QUEUE_BYTES_MAX;
 use cfgserver::node::server::{ServerOptions, ThreadCounts};
+use tokio::io::AsyncReadExt;
 
 use super::{Client, StandaloneServer, until};
 
@@ -24,6 +25,15 @@ fn epoch_event(revision: Option<Revision>, epoch: u64) -> Event {
         group: None,
         kind: EventKind::NewEpoch(epoch),
     }
+}
+
+/// These events as a subscriber to `*` receives them. Comparing bytes is much cheaper than parsing megabytes of replies.
+fn epoch_messages(epochs: std::ops::Range<u64>) -> String {
+    let head = "*4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$10\r\n+new-epoch\r\n";
+    let epochs = epochs.map(|epoch| epoch.to_string());
+    epochs
+        .map(|epoch| format!("{head}${}\r\n{epoch}\r\n", epoch.len()))
+        .collect()
 }
 
 /// A group whose primary's port follows the revision: one switch per revision.
@@ -361,22 +371,15 @@ async fn a_slow_subscriber_is_disconnected_and_counted() {
             world.hub.publish_local(epoch_event(None, sent));
             sent += 1;
         }
-        for epoch in sent - 100..sent {
-            assert_eq!(fast.reply().await, format!("pmessage * +new-epoch {epoch}"));
-        }
+        fast.expect(epoch_messages(sent - 100..sent)).await;
     }
     assert_eq!(world.hub.overflows(), 1);
     until("the slow one is gone", || world.hub.subscriptions() == 1).await;
-    // What it did get is the beginning, without a hole.
-    let mut next = 0;
-    while let Some(event) = tokio::time::timeout(super::LIMIT, slow.try_reply())
-        .await
-        .expect("it ends")
-    {
-        assert_eq!(event, format!("pmessage * +new-epoch {next}"));
-        next += 1;
-    }
-    assert!(next < sent);
+    // What it did get is the beginning, without a hole. A read error is a reset.
+    let (mut received, all) = (Vec::new(), epoch_messages(0..sent));
+    let read = tokio::time::timeout(super::LIMIT, slow.0.read_to_end(&mut received)).await;
+    _ = read.expect("it ends");
+    assert!(received.len() < all.len() && all.as_bytes().starts_with(&received));
     world.hub.publish_local(epoch_event(None, 1));
     assert_eq!(fast.reply().await, "pmessage * +new-epoch 1");
 }
@@ -389,11 +392,7 @@ async fn a_subscriber_to_everything_gets_the_burst_of_a_large_change() {
     let count = 40_000;
     let events = (10_000..10_000 + count).map(|epoch| epoch_event(None, epoch));
     world.hub.publish(world.board.state(), events.clone().collect());
-    let expected = (10_000..10_000 + count).map(|epoch| {
-        let head = "*4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$10\r\n+new-epoch\r\n";
-        format!("{head}$5\r\n{epoch}\r\n")
-    });
-    client.expect(expected.collect::<String>()).await;
+    client.expect(epoch_messages(10_000..10_000 + count)).await;
     assert_eq!(world.hub.overflows(), 0);
 }
 
