@@ -340,7 +340,8 @@ impl SimulatedCluster {
                 }
             }
             Phase::Chaos { until } => {
-                if self.inject_faults(until) {
+                let is_over = self.inject_faults(until);
+                if is_over {
                     self.heal();
                     self.phase = Phase::Heal { since: self.now() };
                 }
