@@ -32,6 +32,9 @@ const NO_RECONFIG_SCRIPT: &str = "ERR Client reconfiguration script seems non ex
 /// What is shown of a secret.
 pub const MASK: &str = "******";
 
+/// The value of a time limit that is turned off.
+pub const NEVER: &str = "never";
+
 pub struct Row {
     /// Its name, in requests, replies and events.
     pub name: &'static str,
@@ -53,6 +56,8 @@ pub struct Row {
 pub enum Kind {
     /// Milliseconds, so many or more.
     Ms { least: u64, set: fn(u64) -> Setting },
+    /// Milliseconds, or [`NEVER`].
+    MsOrNever(fn(Option<u64>) -> Setting),
     /// A number of things, 1 or more.
     Count(fn(u32) -> Setting),
     /// A text; empty for none.
@@ -301,6 +306,15 @@ pub static REPLICAS_LISTED: Row = Row {
             &Setting::ReplicasListed(config.replicas_listed),
         ))
     },
+    in_master: InMaster::Hidden,
+    ..ROW
+};
+
+pub static ACCEPT_LOSS_AFTER: Row = Row {
+    name: "accept-loss-after-milliseconds",
+    level: 6,
+    kind: Kind::MsOrNever(Setting::AcceptLossAfterMs),
+    value: |config, _| config.accept_loss_after_ms.map_or(Shown::Text(NEVER), Shown::Number),
     in_master: InMaster::Hidden,
     ..ROW
 };

@@ -43,6 +43,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         "unfit: empty",
         "unfit: nothing received",
         "unfit: restarted",
+        "unfit: resyncing",
         "unfit: unseen",
     ],
     long_sweep: 20_000,

@@ -45,6 +45,8 @@ fn read<'a>(view: &View<'_>, row: &Row, option: &[u8], values: &'a [Bytes]) -> R
             ms if ms < *least => return Err(errors::too_few_ms(value, "SET", option)),
             ms => set(ms),
         },
+        Kind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER.as_bytes()) => set(None),
+        Kind::MsOrNever(set) => set(Some(number(0)?)),
         Kind::Count(set) => set(u32::try_from(number(1)?).map_err(|_| wrong())?),
         Kind::Text(set) => set(String::from_utf8(value.to_vec()).map_err(|_| wrong())?),
         Kind::Choice(words) => {

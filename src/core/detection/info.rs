@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::core::model::{
-    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
-    RunId, ServerRelease,
+    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
+    Role, RunId, ServerRelease,
 };
 use crate::core::resp::info_fields;
 use crate::core::text::shortened;
@@ -73,6 +73,8 @@ struct Fields {
     keys: u64,
     volatile_keys: u64,
     has_log: Option<bool>,
+    aof_base_size: Option<u64>,
+    evicted_keys: u64,
     unsaved_changes: Option<u64>,
     keys_loaded: Option<u64>,
     keys_expired: u64,
@@ -132,6 +134,8 @@ impl Fields {
             "loading" => self.loading = value == "1",
             "master_failover_state" => self.failing_over = Some(value != "no-failover"),
             "aof_enabled" => self.has_log = Some(value == "1"),
+            "aof_base_size" => self.aof_base_size = value.parse().ok(),
+            "evicted_keys" => self.evicted_keys = number(value),
             "rdb_last_bgsave_status" => self.snapshot_failed = value == "err",
             "aof_last_write_status" => self.log_failed = value == "err",
             "min_slaves_good_slaves" => self.needs_replicas = true,
@@ -196,6 +200,12 @@ impl Fields {
             (None, Some(changes)) => Loaded::AtLeast(self.keys.saturating_sub(changes)),
             (None, None) => Loaded::Unknown,
         };
+        let aof = match (self.has_log, self.aof_base_size, self.keys_loaded) {
+            // With keys from a snapshot, the file was turned on at runtime.
+            (Some(true), Some(0), None | Some(0)) => Aof::Created,
+            (Some(true), ..) => Aof::InUse,
+            _ => Aof::Off,
+        };
         let primary_link_down_ms = match role {
             Role::Primary => Some(0),
             Role::Replica if self.primary_link_up => Some(0),
@@ -232,6 +242,8 @@ impl Fields {
             keys: self.keys,
             volatile_keys: self.volatile_keys,
             loaded,
+            aof,
+            evicted_keys: self.evicted_keys,
             clients: self.clients,
             requests: self.requests,
             uptime_s: self.uptime_s.unwrap_or_default(),

@@ -12,15 +12,11 @@
 use std::sync::Arc;
 
 use crate::core::failover_planner::adopt::{adopt, as_master};
-use crate::core::failover_planner::candidates::copy;
-use crate::core::failover_planner::candidates::empty_replica::OFFSET_WITHOUT_DATA;
+use crate::core::failover_planner::data::estimate::TOGETHER_MS;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{evidence, group_lineage, related, same_replid, was_primary};
 use crate::core::model::{Address, Facts, Member, OldCopy, Role};
 use crate::core::state::Command;
-
-/// What was lost together is back within this time.
-const TOGETHER_S: u64 = 30;
 
 /// A member with its newest INFO.
 type Seen<'a> = (Address, &'a Member, Arc<Facts>);
@@ -70,7 +66,7 @@ fn goes_on(master: &Facts, copy: &Facts) -> bool {
 fn went_on(master: &Facts, copy: &Facts) -> bool {
     let lineages = master.lineage.as_ref().zip(copy.lineage.as_ref());
     let is_its = lineages.is_some_and(|(its, copied)| its.replid2.as_ref() == Some(&copied.replid));
-    is_its && master.second_offset > copy::amount(copy) && !copy.primary_link_up && !copy.sync_in_progress
+    is_its && master.second_offset > copy.data_offset() && !copy.primary_link_up && !copy.sync_in_progress
 }
 
 /// Whether the recorded primary is told to copy the keeper in the region of this master, itself or through others. The keeper knows the
@@ -116,7 +112,7 @@ fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<
         .all(|(_, _, facts)| same_replid(facts.lineage.as_ref(), first));
     let best = newest
         .into_iter()
-        .max_by_key(|(address, _, facts)| (copy::amount(facts), facts.keys, std::cmp::Reverse(*address)));
+        .max_by_key(|(address, _, facts)| (facts.data_offset(), facts.keys, std::cmp::Reverse(*address)));
     best.filter(|_| is_one_history && copies.iter().all(is_lost)).cloned()
 }
 
@@ -135,7 +131,7 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
     };
     let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
     let got_nothing = facts.primary_link_down_ms.is_none() && !facts.primary_link_up && !facts.sync_in_progress;
-    let has_place = facts.replica_offset > OFFSET_WITHOUT_DATA;
+    let has_place = facts.replica_offset > Facts::NO_OFFSET;
     let is_ours = member.quarantine.is_none() && evidence(group, elsewhere, address, member, facts).is_none();
     got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
 }
@@ -144,7 +140,7 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
 fn is_back_with_less(master: &Facts, copy: &Facts) -> bool {
     let knows_its_place = master.lineage.as_ref().is_some_and(|lineage| lineage.replid2.is_some());
     let had = master.primary_offset.max(master.second_offset.saturating_sub(1));
-    knows_its_place && had < copy::amount(copy) && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_S
+    knows_its_place && had < copy.data_offset() && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
 }
 
 /// Records a replica as a copy of the group, so that it can be promoted or reinstated like any other; and the last primary as one of the
@@ -290,14 +286,15 @@ mod tests {
     fn brake_on(group: &mut Group) {
         group.switches.extend((1..=3).map(|epoch| Switch {
             revision: epoch,
-            from: ADDRESSES[1],
+            from: ADDRESSES[0],
             from_host: None,
             to: ADDRESSES[0],
             epoch,
             at: Timestamp::default(),
             automatic: true,
             fork: None,
-            from_run_id: None,
+            from_run_id: Some(RunId::new("a")),
+            to_run_id: None,
         }));
         assert!(brake::held_until(group, Timestamp::default()).is_some());
     }

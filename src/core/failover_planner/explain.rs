@@ -68,6 +68,7 @@ fn held(scene: &Scene<'_>, selection: &Selection) -> Option<HeldBack> {
         Some(HeldBack::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
             Some(HeldBack::NoGoodReplica)
         }
+        Some(HeldBack::Braked(_)) if scene.primary_is_gone() => None,
         held => held,
     }
 }
@@ -153,6 +154,7 @@ fn next_attempt(scene: &Scene<'_>, memory: &Memory, selection: &Selection, now: 
             ),
             None => "at once".to_owned(),
         },
+        _ if selection.wait().is_some() => selection.countdown(scene.times.log).unwrap_or_default(),
         _ => match memory
             .failed_candidates
             .values()

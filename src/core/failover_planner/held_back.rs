@@ -67,7 +67,7 @@ mod tests {
 
     use super::*;
     use crate::core::model::testing::{ADDRESSES, group, member};
-    use crate::core::model::{Abort, Automatic, Mode, Outage, Switch};
+    use crate::core::model::{Abort, Automatic, Mode, Outage, RunId, Switch};
 
     const NOW: Timestamp = Timestamp(100_000_000);
 
@@ -109,7 +109,8 @@ mod tests {
             at: Timestamp(at),
             automatic: true,
             fork: None,
-            from_run_id: None,
+            from_run_id: Some(RunId::new("a")),
+            to_run_id: None,
         }
     }
 

@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use crate::core::failover_planner::candidates::copy;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{evidence, group_lineage, same_replid};
 use crate::core::model::{Address, Facts, Member, Role};
@@ -21,7 +20,7 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Comma
         let facts = has_lost_primary(builder, *address, member)?;
         Some((*address, member, facts))
     });
-    let (address, member, facts) = copies.max_by_key(|(_, _, facts)| copy::amount(facts))?;
+    let (address, member, facts) = copies.max_by_key(|(_, _, facts)| facts.data_offset())?;
     let its = facts.lineage.as_ref()?;
     let known = [
         group_lineage(group),

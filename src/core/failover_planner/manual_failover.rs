@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::core::failover_planner::candidates::selection::{Purpose, judge, select};
+use crate::core::failover_planner::plan_builder::PlanBuilder;
+use crate::core::failover_planner::record_members::accept_as_candidate;
 use crate::core::failover_planner::{Action, Memory, Scene};
 use crate::core::model::{Address, FailoverKind, Instant, Mode, Role, RunId, Twin};
 use crate::core::state::Command;
@@ -16,7 +18,7 @@ pub struct FailoverOptions {
     pub to: Option<Address>,
     /// The replica that becomes the primary of a part of the group. Only planned work splits groups.
     pub twin: Option<Address>,
-    /// ALLOW-OLD-DATA: also a replica that has not been in sync for long.
+    /// ALLOW-OLD-DATA: also a replica with stale data or none; with TO, any reachable member.
     pub old_data: bool,
 }
 
@@ -38,7 +40,7 @@ pub enum FailoverRefusal {
 }
 
 /// Plans commit 1 of an operator's failover, and opens the connections for its orders. Votes and the brake on flapping
-/// do not hold it back.
+/// do not hold it back. If the candidate has to be recorded first, that is the only action, and the request must be planned again.
 pub fn plan_manual_failover(
     scene: &Scene<'_>,
     memory: &Memory,
@@ -61,6 +63,9 @@ pub fn plan_manual_failover(
         return Err(FailoverRefusal::Observing);
     }
     let (candidate, run_id) = choose(scene, memory, options, now)?;
+    if let Some(command) = accept_as_candidate(&PlanBuilder::new(scene, memory, now), candidate) {
+        return Ok(vec![Action::Propose(command)]);
+    }
     let mut actions: Vec<Action> = [candidate, scene.group.primary]
         .into_iter()
         .filter(|address| memory.lacks_link(*address, now))
@@ -113,6 +118,7 @@ fn choose(
     let down = scene.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
     let purpose = match down {
         _ if options.coordinated => Purpose::Coordinated,
+        _ if options.old_data && options.to.is_some() => Purpose::Override,
         _ if options.old_data => Purpose::OldData,
         true => Purpose::Forced,
         false => Purpose::Planned,

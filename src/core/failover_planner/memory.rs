@@ -6,7 +6,7 @@
 
 mod forgotten;
 mod links;
-mod survivors;
+mod outages;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +20,8 @@ use crate::core::model::{
     Address, Age, Epoch, Facts, Failover, FailoverKind, Fault, HostName, Instant, Revision, Role, RunId, Stage, VoteKey,
 };
 use crate::core::state::Command;
+
+pub use links::LinkFault;
 
 /// What one leader remembers about one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +44,6 @@ pub struct Memory {
     pub(super) returned: Option<Returned>,
     /// When the primary was lost; kept until the process that is back is on record.
     pub(super) lost_at: Option<Instant>,
-    /// What replicas reported after the primary was lost, as the processes on record.
-    pub(super) survivors: BTreeMap<Address, Arc<Facts>>,
     /// The primary, and since when it reports `role:slave`.
     pub(super) demoted: Option<(Address, Instant)>,
     /// Since when an automatic failover is due, but switched off.
@@ -135,14 +135,6 @@ impl LinkMemory {
     }
 }
 
-/// Why an order connection could not be opened, or broke.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkFault {
-    Refused,
-    /// No reply, a broken connection, or an unreadable reply.
-    Failed,
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct OrderMemory {
     pub(super) order: Order,
@@ -209,7 +201,7 @@ impl Memory {
         since(&mut self.alarm_at, scene.alarm(), now);
         since(&mut self.agreed_at, scene.outage_agreed(), now);
         self.observe_primary_data(scene, now);
-        self.observe_survivors(scene);
+        self.observe_loss(scene);
         self.observe_down(scene, now);
         let key = scene.group.vote_key();
         if self.collected.as_ref().is_none_or(|(known, _)| *known != key) {
@@ -239,7 +231,9 @@ impl Memory {
         self.paused = self.paused.take().filter(|paused| known(&paused.address));
         self.orders.retain(|address, _| known(address));
         self.failed_candidates.retain(|address, _| known(address));
-        self.repaired_at.retain(|address, _| known(address));
+        // A member that has been the primary since is repaired again without a pause.
+        let is_replica = |address: &Address| known(address) && *address != scene.group.primary;
+        self.repaired_at.retain(|address, _| is_replica(address));
         self.bridge_refused_at.retain(|address, _| known(address));
         let recent = |lookup: &Lookup| lookup.under_way || now.since(lookup.asked_at) < Self::LOOKUP_MS;
         self.lookups.retain(|_, lookup| recent(lookup));

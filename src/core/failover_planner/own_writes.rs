@@ -1,9 +1,7 @@
 //! Where the history of a stray or former primary leaves that of its group: what it has written from there on, it has alone.
 
-use crate::core::model::{Address, Age, Facts, Fork, Group, Revision, Switch, Timestamp};
-
-/// A process that was started so long before the switch at most may have been the former primary, restarted.
-const RESTART_MS: Age = 600_000;
+use crate::core::failover_planner::data::estimate::LONG_AGO_MS;
+use crate::core::model::{Address, Facts, Fork, Group, Revision, Switch, Timestamp};
 
 /// Why the writes of a process that is gone are not known.
 const RESTARTED: &str = "it was restarted";
@@ -73,7 +71,7 @@ pub fn own_writes(group: &Group, address: Address, own: &Facts, primary: Option<
     let started = wall.0.saturating_sub(own.uptime_s * 1_000);
     // A coordinated switch, which left nothing behind, has a fork and no process.
     let left = last.filter(|switch| switch.from_run_id.is_some() || switch.fork.is_none());
-    let left = left.filter(|switch| started + RESTART_MS >= switch.at.0);
+    let left = left.filter(|switch| started + LONG_AGO_MS >= switch.at.0);
     OwnWrites {
         from: Err(match left {
             Some(_) => RESTARTED,
@@ -113,6 +111,7 @@ mod tests {
             at: Timestamp(10_000_000),
             automatic: true,
             from_run_id: Some(RunId::new("a")),
+            to_run_id: None,
             fork: fork.map(|(replid, first)| Fork {
                 replid: replid.into(),
                 first,

@@ -7,18 +7,17 @@ mod tests;
 use std::collections::BTreeMap;
 
 use crate::core::defects::{self, Mutation};
-use crate::core::failover_planner::candidates::empty_replica::{self, OFFSET_WITHOUT_DATA};
 use crate::core::failover_planner::candidates::selection::PRIORITY_DEFAULT;
-use crate::core::failover_planner::candidates::{absence, copy};
+use crate::core::failover_planner::data::{deleted_keys, freshness, marks, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{
-    group_lineage, has_id_of_its_own, is_source_of, related, same_replid,
+    copied_other_data, group_lineage, has_id_of_its_own, is_source_of, related, same_replid,
 };
 use crate::core::failover_planner::safety::old_snapshot;
 use crate::core::failover_planner::safety::promoted_abroad::is_promoted_abroad;
 use crate::core::failover_planner::safety::stranger::{is_undecided, why_no_orders};
 use crate::core::failover_planner::{Scene, host_names, same_process};
-use crate::core::model::{Address, Age, Facts, Group, Member, OldCopy, ReplicaLine, Role};
+use crate::core::model::{Address, Age, Aof, Facts, Group, Member, OldCopy, ReplicaLine, Role};
 use crate::core::state::Command;
 
 /// Period of INFO while a new replica is not in sync yet.
@@ -70,6 +69,43 @@ pub(super) fn record_restarted_replicas(builder: &mut PlanBuilder<'_>) {
         let (group, on) = builder.target();
         builder.propose(Command::Learn { group, on, members });
     }
+}
+
+/// The record that a chosen member needs to become the candidate, if it lacks that. The state accepts only a recorded process with the
+/// data of the group, and from now on this member's data is that.
+pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
+    let (member, (facts, _)) = builder.group.members.get(&address).zip(builder.facts(address))?;
+    let is_recorded = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
+    if is_recorded && member.synced && !copied_other_data(builder.group, Some(member), &facts) {
+        return None;
+    }
+    let accepted = Member {
+        run_id: Some(facts.run_id.clone()),
+        lineage: facts.lineage.clone(),
+        synced: true,
+        non_empty: facts.keys > 0,
+        quarantine: None,
+        joining: false,
+        old: Some(OldCopy::Restarted),
+        ..member.clone()
+    };
+    let (group, on) = builder.target();
+    let members = [(address, accepted)].into();
+    Some(Command::Learn { group, on, members })
+}
+
+/// Records a restarted primary that died while a replica with more was awaited. The replicas that copied it have all its writes.
+pub(super) fn record_lost_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
+    let group = builder.group;
+    let (member, (primary, _)) = group.primary_member().zip(builder.facts(group.primary))?;
+    let mut replicas = group.replicas().filter_map(|(address, _)| builder.facts(*address));
+    let is_copied = replicas.any(|(facts, _)| same_replid(facts.lineage.as_ref(), primary.lineage.as_ref()));
+    let is_unrecorded = builder.memory.returned.is_some() && member.was_restarted(&primary);
+    let updated = member_by_info(builder, group.primary, member, &primary);
+    let updated = updated.filter(|updated| is_unrecorded && is_copied && updated != member)?;
+    let members = [(group.primary, updated)].into();
+    let (group, on) = builder.target();
+    Some(Command::Learn { group, on, members })
 }
 
 /// The changes of recorded members.
@@ -135,8 +171,7 @@ fn clear_keys_mark(builder: &PlanBuilder<'_>, changes: &mut BTreeMap<Address, Me
     let primary = builder.group.primary;
     let known = changes.get(&primary).or(builder.group.primary_member());
     let marked = known.filter(|member| member.non_empty && member.quarantine.is_none());
-    let gone =
-        |_: &&Member| empty_replica::replicas_show_no_keys(builder) || empty_replica::no_member_has_keys(builder);
+    let gone = |_: &&Member| deleted_keys::replicas_show_no_keys(builder) || deleted_keys::no_member_has_keys(builder);
     if let Some(member) = marked.filter(gone).cloned() {
         changes.insert(
             primary,
@@ -171,7 +206,7 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
     }
     let synced = in_sync(builder.group, facts)
         // The primary died before this was recorded.
-        || copy::is_complete(builder.group, facts)
+        || freshness::is_complete(builder.group, facts)
         || (member.synced && kept_its_data(builder, member, facts));
     Some(Member {
         run_id: Some(facts.run_id.clone()),
@@ -182,11 +217,16 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
         priority: priority(member, facts),
         joining: member.joining && !synced,
         reads: member.reads.clone(),
-        old: absence::mark(builder, address, member, facts)
+        old: marks::mark(builder, address, member, facts)
             .filter(|_| synced)
-            .or_else(|| absence::mark_of_master(member, facts)),
+            .or_else(|| marks::mark_of_master(member, facts)),
         promoted: is_promoted(builder.scene, address, member, facts),
+        ephemeral: is_ephemeral(builder, address),
     })
+}
+
+fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    builder.scene.elsewhere.marks_ephemeral() && waiting::is_ephemeral(builder, address)
 }
 
 /// Whether the instance was promoted by others, and is to keep what it has accepted. One that was promoted since the backup that the
@@ -221,6 +261,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) ->
             reads: member.reads.clone(),
             old: member.old.filter(|_| is_open),
             promoted: false,
+            ephemeral: is_ephemeral(builder, group.primary),
         });
     }
     // A primary that was restarted as a replica, and has copied no instance since, may have to be reinstated. Any other
@@ -273,10 +314,16 @@ pub(super) fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member
     // Its first copy may be on its way: until that is there, it has what it had.
     let is_first_copy = facts.primary_link_down_ms.is_none();
     let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
-    let copied_nothing = has_copied_nothing && facts.replica_offset <= OFFSET_WITHOUT_DATA;
+    let copied_nothing = has_copied_nothing && facts.replica_offset <= Facts::NO_OFFSET;
     let has_data = member.non_empty && facts.keys > 0;
     let follows_group = facts.role == Role::Replica && facts.primary.is_some_and(ours);
-    restarted && follows_group && copied_nothing && has_data && !has_id_of_others(builder, member, facts)
+    // A static configuration makes it a master at each start.
+    let forgot_its_role = facts.role == Role::Primary && facts.aof == Aof::InUse;
+    restarted
+        && (follows_group || forgot_its_role)
+        && copied_nothing
+        && has_data
+        && !has_id_of_others(builder, member, facts)
 }
 
 /// Whether a restarted instance has loaded a copy of other data. The replication id that Redis draws at a start is unique: an id that other

@@ -44,6 +44,14 @@ impl Scene<'_> {
         Some(now.since(last_sign))
     }
 
+    /// Whether the process of the primary is known to have ended: its port is closed, or another process has it.
+    pub(super) fn primary_is_gone(&self) -> bool {
+        let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
+        seen.zip(member).is_some_and(|(seen, member)| {
+            seen.refused || seen.facts.as_ref().is_some_and(|facts| member.was_restarted(facts))
+        })
+    }
+
     /// Whether a majority sees the primary Up.
     pub(super) fn seen_up_by_majority(&self) -> bool {
         self.tally.up.saturating_mul(2) > self.tally.electorate

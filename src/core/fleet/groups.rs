@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::plan::{Draft, FleetPlanLine};
 use super::settings::{FileSettings, own_of, plan_group};
 use super::{FleetGroup, FleetRequest, Formed, form, instances, sentinels, splits, wanted_splits};
-use crate::core::model::{Address, Group, GroupConfig, GroupName, Mode, RedisCluster};
+use crate::core::model::{Address, Group, GroupConfig, GroupName, Mode, Quarantine, QuarantineKind, RedisCluster};
 use crate::core::settings::{self, Kind, Row};
 use crate::core::state::{AppliedGroup, NewGroup, State};
 use crate::core::text::closest;
@@ -184,12 +184,8 @@ fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, 
     }
     // A group of an earlier version may have one. A nightly apply must not begin to fail for that.
     let members = group.members.iter();
-    let mut nodes = members.filter(|(_, member)| {
-        member
-            .quarantine
-            .as_ref()
-            .is_some_and(|why| why.ends_with(RedisCluster::NO_GROUP))
-    });
+    let is_node = |why: &Quarantine| why.kind == QuarantineKind::ClusterNode;
+    let mut nodes = members.filter(|(_, member)| member.quarantine.as_ref().is_some_and(is_node));
     if let Some((address, _)) = nodes.next() {
         draft.plan.mind.push(format!(
             "group {} gets no orders: {address} {}.",

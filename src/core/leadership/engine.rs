@@ -367,7 +367,8 @@ impl<R> LeaderEngine<R> {
             // Planned work looks again by itself.
             return;
         };
-        match requests::answer(result) {
+        let only_recorded = matches!(proposal.command, Command::Learn { .. }) && pause_ms.is_none();
+        match requests::answer(result).filter(|_| !only_recorded) {
             Some(result) => self.actions.push(LeaderAction::Answer { reply, result }),
             None => {
                 let reply = Some(reply);

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::core::model::{
-    Address, Age, By, Epoch, Facts, Fork, GroupConfig, GroupId, GroupName, GroupOwn, HostName, Lineage, LostWrites,
-    NamedReplica, Naming, Place, PrimaryWish, ReadOverride, ReplicaLine, Revision, Role, RunId, Timestamp, VoteKey,
+    Address, Age, By, Epoch, Facts, GroupConfig, GroupId, GroupName, GroupOwn, HostName, Lineage, LostWrites,
+    NamedReplica, Naming, Place, PrimaryWish, Quarantine, ReadOverride, ReplicaLine, Revision, Role, RunId, Switch,
+    Timestamp, VoteKey,
 };
 
 /// One monitored name with its replicated state.
@@ -120,7 +121,7 @@ pub struct Member {
     /// The instance had keys when it was last seen.
     pub non_empty: bool,
     /// Why the instance is quarantined: it is reported, and gets no orders.
-    pub quarantine: Option<Arc<str>>,
+    pub quarantine: Option<Quarantine>,
     /// The last reported priority. A master does not report one, and 0 must hold also for a replica that was made a
     /// master.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -138,6 +139,9 @@ pub struct Member {
     /// It was promoted in another region by others than this cluster: what it has accepted since is nowhere else.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub promoted: bool,
+    /// It has neither an append-only file nor save points: its data ends with its process.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ephemeral: bool,
 }
 
 /// Why the data of a replica is older than that of its group.
@@ -253,27 +257,6 @@ pub enum ReconfStep {
     Done,
     /// Given up for this failover; a later repair reconfigures the replica.
     GivenUp,
-}
-
-/// A completed change of the primary.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Switch {
-    pub revision: Revision,
-    pub from: Address,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from_host: Option<HostName>,
-    pub to: Address,
-    /// Config epoch after.
-    pub epoch: Epoch,
-    pub at: Timestamp,
-    /// The failover was automatic: it counts for the brake on flapping.
-    pub automatic: bool,
-    /// Where the new primary left the history of the former one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fork: Option<Fork>,
-    /// The process that was the primary.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub from_run_id: Option<RunId>,
 }
 
 /// A failover attempt that ended without a switch.

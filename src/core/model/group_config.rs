@@ -60,9 +60,18 @@ pub struct GroupConfig {
     /// Which replicas clients of Sentinel are shown.
     #[serde(skip_serializing_if = "is_default")]
     pub replicas_listed: ReplicasListed,
+    /// How long a failover waits for an instance that may have more data than any candidate; `None`: until an operator decides.
+    #[serde(skip_serializing_if = "is_default_wait")]
+    pub accept_loss_after_ms: Option<u64>,
+}
+
+fn is_default_wait(ms: &Option<u64>) -> bool {
+    *ms == Some(GroupConfig::ACCEPT_LOSS_AFTER_MS)
 }
 
 impl GroupConfig {
+    /// The default of `accept-loss-after-milliseconds`: about the time that a host needs to reboot.
+    pub const ACCEPT_LOSS_AFTER_MS: u64 = 120_000;
     /// The smallest `down-after-milliseconds` that is accepted. A smaller number was probably meant as seconds.
     pub const DOWN_AFTER_MS_MIN: u64 = 10;
     /// The shortest silence that counts as a failure: a busy machine may answer only every few tens of milliseconds.
@@ -123,6 +132,7 @@ impl Default for GroupConfig {
             other_auth_pass: Password::default(),
             failover_region: FailoverRegion::Auto,
             replicas_listed: ReplicasListed::All,
+            accept_loss_after_ms: Some(Self::ACCEPT_LOSS_AFTER_MS),
         }
     }
 }
@@ -174,6 +184,8 @@ pub enum Setting {
     FailoverRegion(FailoverRegion),
     /// `replicas-listed` (own)
     ReplicasListed(ReplicasListed),
+    /// `accept-loss-after-milliseconds` (own); `None` is `never`.
+    AcceptLossAfterMs(Option<u64>),
     /// The setting of this name is inherited again.
     Inherit(Arc<str>),
 }

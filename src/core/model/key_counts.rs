@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::core::model::{Age, Facts, Instant, Role};
+use crate::core::model::{Age, Facts, Instant};
 
 /// Places that are kept, the last ones.
 const PLACES_MAX: usize = 8;
 const EVERY_MS: Age = 2_000;
-/// Redis reports these offsets for a replica that has no place in a stream.
-const OFFSETS_WITHOUT_PLACE: [u64; 2] = [0, 1];
 
 /// How many keys an instance had at one place of its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +16,8 @@ pub struct KeyCount {
     pub keys: u64,
     /// How many of them expire.
     pub volatile_keys: u64,
+    /// How many keys the process had evicted by then.
+    pub evicted_keys: u64,
 }
 
 /// The key counts of the present stream of an instance, the oldest first.
@@ -31,16 +31,17 @@ pub struct KeyCounts {
 impl KeyCount {
     /// What an INFO shows; `None` while the data is incomplete, or has no place in a stream.
     pub fn of(facts: &Facts) -> Option<Self> {
-        let offset = match facts.role {
-            Role::Primary => facts.primary_offset,
-            Role::Replica => facts.replica_offset,
-        };
-        let is_whole = !facts.is_copying() && !OFFSETS_WITHOUT_PLACE.contains(&offset);
-        is_whole.then_some(Self {
-            offset,
+        (!facts.is_copying() && facts.offset() > Facts::NO_OFFSET).then(|| Self::shown(facts))
+    }
+
+    /// The numbers of an INFO, whether or not they can be compared.
+    pub fn shown(facts: &Facts) -> Self {
+        Self {
+            offset: facts.offset(),
             keys: facts.keys,
             volatile_keys: facts.volatile_keys,
-        })
+            evicted_keys: facts.evicted_keys,
+        }
     }
 }
 
@@ -79,6 +80,11 @@ impl KeyCounts {
         former
     }
 
+    /// The counts, the oldest first.
+    pub fn all(&self) -> &[KeyCount] {
+        &self.places
+    }
+
     /// The counts of a stream, the oldest first.
     pub fn of_stream(&self, replid: &str) -> &[KeyCount] {
         match self.replid.as_deref() == Some(replid) {
@@ -92,6 +98,7 @@ impl KeyCounts {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::core::model::Role;
     use crate::core::model::testing::facts;
 
     #[test]

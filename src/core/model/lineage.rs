@@ -31,6 +31,11 @@ impl Group {
     /// So many former ids are kept. Each restart and each switch draws a new one.
     const HISTORIES_MAX: usize = 16;
 
+    /// The recorded replication ids of the primary.
+    pub fn primary_lineage(&self) -> Option<&Lineage> {
+        self.primary_member()?.lineage.as_ref()
+    }
+
     /// Keeps the former ids of `before`, and those that its primary had on record and has not now.
     pub fn keep_histories(&mut self, before: &Self) {
         if self.histories != before.histories {
@@ -39,7 +44,7 @@ impl Group {
             self.histories.extend(before.histories.iter().cloned());
         }
         let ids = |group: &Self| {
-            let lineage = group.primary_member().and_then(|member| member.lineage.as_ref());
+            let lineage = group.primary_lineage();
             lineage.map_or_else(Vec::new, |lineage| lineage.ids().cloned().collect())
         };
         let now = ids(self);

@@ -31,6 +31,7 @@ mod permission;
 mod place;
 mod planned_work;
 mod primary_wish;
+mod quarantine;
 mod reads;
 mod redis_cluster;
 mod region;
@@ -41,11 +42,14 @@ mod slot_sizes;
 mod slot_work;
 mod slots;
 mod standing;
+mod storage;
 mod stream_history;
+mod switch;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub(in crate::core) mod testing;
 mod time;
+mod timeline;
 mod value_change;
 mod write_refusal;
 
@@ -61,7 +65,7 @@ pub use drain::{Drain, DrainStage, TakenPrimary};
 pub use event::{Event, EventKind, InstanceRef};
 pub use group::{
     Abort, Failover, FailoverKind, Fault, Group, Identity, Member, Mode, Monitored, OldCopy, Outage, ReconfStep, Stage,
-    Switch, Twin,
+    Twin,
 };
 pub use group_config::{GroupConfig, LeftAlone, Setting};
 pub use histogram::Histogram;
@@ -82,6 +86,7 @@ pub use permission::{Permission, Reception};
 pub use place::{Naming, Place};
 pub use planned_work::PlannedWork;
 pub use primary_wish::PrimaryWish;
+pub use quarantine::{Quarantine, QuarantineKind};
 pub use reads::ReadOverride;
 pub use redis_cluster::{
     ClusterNodeId, ClusterWork, GivenUpMove, KnownNode, KnownNodes, PromotionKind, Recovery, RedisCluster,
@@ -90,8 +95,7 @@ pub use redis_cluster::{
 pub use region::{FailoverRegion, ReplicasListed, Takeover};
 pub use server_release::{AtomicWay, ServerRelease};
 pub use sighting::{
-    Copied, Facts, LinkState, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting, Verdict,
-    VoteKey,
+    Copied, Facts, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting, Verdict, VoteKey,
 };
 pub use sightings::{Sightings, Work, sightings_of};
 pub use slot_sizes::{NotableSlots, SlotSize, SlotSizes};
@@ -101,8 +105,11 @@ pub use slot_work::{
 };
 pub use slots::Slots;
 pub use standing::{NODE_CHARS, OwnCluster, Side, Standing};
+pub use storage::{Aof, Loaded};
 pub use stream_history::StreamHistory;
+pub use switch::Switch;
 pub use time::{Age, DAY_MS, Instant, Times, Timestamp, parse_time};
+pub use timeline::{Position, Relation, Timelines};
 pub use value_change::ValueChange;
 pub use write_refusal::WriteRefusal;
 

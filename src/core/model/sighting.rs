@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::core::model::{
-    Address, Age, AtomicWay, Epoch, GroupId, HostName, Instant, Lineage, RunId, ServerRelease, StreamHistory,
-    WriteRefusal,
+    Address, Age, Aof, AtomicWay, Epoch, GroupId, HostName, Instant, Lineage, Loaded, RunId, ServerRelease,
+    StreamHistory, WriteRefusal,
 };
 
 /// The verdict of one node about an instance (Sentinel's SDOWN).
@@ -111,6 +111,10 @@ pub struct Facts {
     pub volatile_keys: u64,
     /// How many keys it loaded last.
     pub loaded: Loaded,
+    /// `aof_enabled` and `aof_base_size`.
+    pub aof: Aof,
+    /// `evicted_keys`.
+    pub evicted_keys: u64,
     /// `connected_clients`.
     pub clients: u64,
     pub requests: RequestCounts,
@@ -134,18 +138,6 @@ pub struct Facts {
     pub named_replicas: Vec<NamedReplica>,
     /// Which of them have acknowledged nothing for seconds: maybe they are gone, and a primary lists them for a minute.
     pub silent_replicas: Vec<Address>,
-}
-
-/// How many keys an instance has loaded last, as far as its version shows that: for a master those that it had at its start.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Loaded {
-    /// Not shown, or it loads an append-only file.
-    #[default]
-    Unknown,
-    /// So many from its snapshot; 0 also if there was none (`rdb_last_load_keys_loaded`, Redis 7.0 and later).
-    Snapshot(u64),
-    /// At least so many: all others may be newer (`rdb_changes_since_last_save`).
-    AtLeast(u64),
 }
 
 /// How many requests an instance has served.
@@ -277,6 +269,12 @@ pub struct Sighting {
     pub rebooting: bool,
     /// A Lua script blocked the instance, and `SCRIPT KILL` was sent.
     pub script_killed: bool,
+    /// The last attempt to connect was refused: the host is up, and the process is gone.
+    pub refused: bool,
+    /// `CONFIG GET save` is not empty; `None` if the instance has not answered that.
+    pub has_save_points: Option<bool>,
+    /// The last reply of a process at this address while it was a replica in sync. It outlasts that process.
+    pub in_sync_at: Option<Instant>,
     /// The probe's connection.
     pub link: LinkState,
     /// Requests without a reply on the probe's connection.

@@ -47,7 +47,11 @@ impl StreamHistory {
             return;
         };
         if self.present.replid.as_ref() != Some(&lineage.replid) {
-            self.former = std::mem::take(&mut self.present);
+            let ended = std::mem::take(&mut self.present);
+            // A restarted primary draws another id when its first replica connects. No replica has the id before that.
+            if ended.moments.last().is_some_and(|(_, written)| *written > 0) {
+                self.former = ended;
+            }
             self.present.replid = Some(lineage.replid.clone());
         }
         if self.present.is_due(now) {
@@ -69,6 +73,17 @@ impl StreamHistory {
             [] => self.former_counts.of_stream(replid),
             present => present,
         }
+    }
+
+    /// All key counts that are kept.
+    pub fn all_key_counts(&self) -> impl Iterator<Item = &KeyCount> {
+        self.former_counts.all().iter().chain(self.counts.all())
+    }
+
+    /// When the instance was last seen as the primary of a stream that has ended with a restart.
+    pub fn ended_at(&self, replid: &str) -> Option<Instant> {
+        let is_former = self.former.replid.as_deref() == Some(replid);
+        self.former.moments.last().filter(|_| is_former).map(|(at, _)| *at)
     }
 
     /// How much of this stream the primary had last been seen to have at a moment.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use crate::core::model::{
-    Address, Copied, Facts, Group, GroupConfig, GroupId, GroupName, GroupOwn, Instant, Lineage, LinkState, Loaded,
+    Address, Aof, Copied, Facts, Group, GroupConfig, GroupId, GroupName, GroupOwn, Instant, Lineage, LinkState, Loaded,
     Member, MemorySizes, Monitored, RequestCounts, Role, RunId, ServerRelease, Sighting, Verdict,
 };
 
@@ -39,6 +39,7 @@ pub(in crate::core) fn member(run_id: &str) -> Member {
         reads: None,
         old: None,
         promoted: false,
+        ephemeral: false,
     }
 }
 
@@ -117,6 +118,8 @@ pub(in crate::core) fn facts(run_id: &str, role: Role) -> Facts {
         keys: 1,
         volatile_keys: 0,
         loaded: Loaded::Unknown,
+        aof: Aof::Off,
+        evicted_keys: 0,
         clients: 1,
         uptime_s: 1,
         memory: MemorySizes::default(),

@@ -22,6 +22,8 @@ pub enum Request {
     Sentinels,
     /// `CLIENT LIST`: which ones.
     SentinelList,
+    /// `CONFIG GET save`: INFO does not show whether the instance takes snapshots.
+    SavePoints,
     /// `SCRIPT KILL`; only what the next `PING` is answered with is of interest.
     ScriptKill,
 }
@@ -72,6 +74,8 @@ pub(super) struct Open {
     pub(super) counts_sentinels: bool,
     /// The instance refuses to list its clients.
     pub(super) hides_sentinels: bool,
+    /// When its save points were requested.
+    pub(super) save_points_asked_at: Option<Instant>,
 }
 
 impl Slot {
@@ -111,6 +115,7 @@ impl Open {
             Request::Ping => self.ping_sent_at = Some(now),
             Request::Info => self.infos += 1,
             Request::Sentinels => self.counts_sentinels = true,
+            Request::SavePoints => self.save_points_asked_at = Some(now),
             _ => {}
         }
     }

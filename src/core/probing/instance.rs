@@ -236,6 +236,7 @@ impl InstanceProbe {
         if failure.kind == FailureKind::Refused || (failure.kind == FailureKind::Closed && !heard) {
             self.detector.refused(now);
         }
+        self.sighting.refused(failure.kind == FailureKind::Refused);
         if failure.kind == FailureKind::Closed {
             // An error before the end (too many clients, no access) explains more.
             self.sighting.error_if_none(&failure.text);

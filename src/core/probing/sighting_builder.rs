@@ -33,6 +33,8 @@ pub(super) struct SightingBuilder {
 struct News {
     verdict: Verdict,
     locked: bool,
+    refused: bool,
+    has_save_points: Option<bool>,
     link: LinkState,
     /// Every INFO is news: offsets decide between candidates.
     facts_at: Option<Instant>,
@@ -57,7 +59,20 @@ impl SightingBuilder {
 
     /// Something was answered.
     pub(super) fn replied(&mut self, now: Instant) {
-        self.changed |= put(&mut self.sighting.reply_at, now);
+        self.changed |= put(&mut self.sighting.reply_at, now) | put(&mut self.sighting.refused, false);
+    }
+
+    /// Records whether a connection that failed was refused.
+    pub(super) fn refused(&mut self, refused: bool) {
+        self.changed |= put(&mut self.sighting.refused, refused);
+    }
+
+    pub(super) fn save_points(&mut self, has_save_points: Option<bool>) {
+        self.changed |= put(&mut self.sighting.has_save_points, has_save_points);
+    }
+
+    pub(super) fn is_ephemeral(&self) -> bool {
+        self.sighting.is_ephemeral() == Some(true)
     }
 
     /// The last error of PING or of the connection; empty when all is well again.
@@ -153,6 +168,9 @@ impl SightingBuilder {
         let sighting = &mut self.sighting;
         let script_killed = sighting.script_killed && detector.verdict().is_down();
         let ok_reply_at = detector.ok_at().unwrap_or(sighting.watched_since);
+        if sighting.facts.as_ref().is_some_and(|facts| facts.is_receiving()) {
+            sighting.in_sync_at = Some(ok_reply_at);
+        }
         self.changed |= put(&mut sighting.verdict, detector.verdict())
             | put(&mut sighting.rebooting, detector.is_rebooting())
             | put(&mut sighting.script_killed, script_killed)
@@ -165,6 +183,8 @@ impl SightingBuilder {
         News {
             verdict: self.sighting.verdict,
             locked: self.sighting.locked,
+            refused: self.sighting.refused,
+            has_save_points: self.sighting.has_save_points,
             link: self.sighting.link,
             facts_at: self.sighting.facts_at,
         }

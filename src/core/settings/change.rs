@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{
-    AUTH_PASS, AUTH_USER, CLIENT_RECONFIG_SCRIPT, DOWN_AFTER, FAILOVER, FAILOVER_REGION, FAILOVER_TIMEOUT, IDENTITY,
-    Kind, MASK, MODE, NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, PARALLEL_SYNCS, QUORUM, REBOOT_DOWN_AFTER, REFUSED_AFTER,
-    RENAME_COMMAND, REPLICAS_LISTED, Row, Shown, TLS, TLS_NAME, find,
+    ACCEPT_LOSS_AFTER, AUTH_PASS, AUTH_USER, CLIENT_RECONFIG_SCRIPT, DOWN_AFTER, FAILOVER, FAILOVER_REGION,
+    FAILOVER_TIMEOUT, IDENTITY, Kind, MASK, MODE, NOTIFICATION_SCRIPT, OTHER_AUTH_PASS, PARALLEL_SYNCS, QUORUM,
+    REBOOT_DOWN_AFTER, REFUSED_AFTER, RENAME_COMMAND, REPLICAS_LISTED, Row, Shown, TLS, TLS_NAME, find,
 };
 use crate::core::model::{GroupConfig, Setting, Timestamp};
 
@@ -81,6 +81,7 @@ table! {
     OTHER_AUTH_PASS: OtherAuthPass(other_auth_pass),
     FAILOVER_REGION: FailoverRegion(failover_region),
     REPLICAS_LISTED: ReplicasListed(replicas_listed),
+    ACCEPT_LOSS_AFTER: AcceptLossAfterMs(accept_loss_after_ms),
 }
 
 /// The settings that make this configuration out of the defaults.

@@ -7,6 +7,7 @@ use crate::core::settings::{Kind, Row, TABLE, put};
 pub(crate) fn change_of(row: &Row) -> Setting {
     match &row.kind {
         Kind::Ms { set, .. } => set(12_345),
+        Kind::MsOrNever(set) => set(None),
         Kind::Count(set) => set(7),
         Kind::Text(set) | Kind::Program { set, .. } => set("/bin/sample".to_owned()),
         Kind::Choice(words) => words.last().expect("a choice").1.clone(),

@@ -87,7 +87,10 @@ impl Entry {
 /// | 5 | [`Group::histories`](crate::core::model::Group::histories); lost writes of two instances beside one switch; primaries in [`Group::given_up`](crate::core::model::Group::given_up); [`Entry::date`] |
 /// | 5 | [`PoolConfig::requests_per_second`](crate::core::pools::PoolConfig::requests_per_second) |
 /// | 5 | [`Command::RedisCluster`], [`Command::Joined`], [`PoolConfig::home`](crate::core::pools::PoolConfig::home) |
-pub const LEVEL: u32 = 5;
+/// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](crate::core::model::Switch::to_run_id), `accept-loss-after-milliseconds` |
+pub const LEVEL: u32 = 6;
+/// From this level on nodes keep which members persist nothing, and which process a switch promoted.
+pub const EVIDENCE_LEVEL: u32 = 6;
 /// From this level on nodes keep where a switch has left the history of the former primary, and what was lost.
 pub const FORKS_LEVEL: u32 = 4;
 /// From this level on nodes keep the former replication ids of each group.

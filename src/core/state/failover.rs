@@ -12,7 +12,7 @@ use crate::core::pools::Split;
 use crate::core::state::apply::{Change, primary_of, replica_of};
 use crate::core::state::groups::OLD_COPIES_LEVEL;
 use crate::core::state::halves::HALVES_LEVEL;
-use crate::core::state::{FORKS_LEVEL, Progress, Regions, Rejection, ReplicaFault, SwitchProof};
+use crate::core::state::{EVIDENCE_LEVEL, FORKS_LEVEL, Progress, Regions, Rejection, ReplicaFault, SwitchProof};
 use crate::core::state::{bridges, planned, splits};
 
 /// A group and its open failover.
@@ -230,6 +230,7 @@ fn leave_history(change: &Change<'_>, group: &mut Group, proof: &SwitchProof, ki
             .get(&switch.from)
             .filter(|_| kind != FailoverKind::Coordinated);
         switch.from_run_id = former.and_then(|member| member.run_id.clone());
+        switch.to_run_id = (change.level() >= EVIDENCE_LEVEL).then(|| proof.run_id.clone());
     }
 }
 
@@ -256,6 +257,7 @@ pub(super) fn switch(
         automatic,
         fork: None,
         from_run_id: None,
+        to_run_id: None,
     };
     group.switches.push(switch);
     let excess = group.switches.len().saturating_sub(Group::SWITCHES_MAX);

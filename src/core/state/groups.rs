@@ -11,7 +11,9 @@ use crate::core::settings;
 use crate::core::state::apply::{Change, primary_of, replica_of};
 use crate::core::state::failover::switch;
 use crate::core::state::inherit::INHERITS;
-use crate::core::state::{AppliedGroup, MemberFacts, NewGroup, Outcome, OwnChange, Rejection, ResetGroup};
+use crate::core::state::{
+    AppliedGroup, EVIDENCE_LEVEL, MemberFacts, NewGroup, Outcome, OwnChange, Rejection, ResetGroup,
+};
 
 /// From this level on every node keeps [`Member::old`].
 pub(in crate::core) const OLD_COPIES_LEVEL: u32 = 4;
@@ -374,6 +376,7 @@ pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMa
             // The leader may have planned this before an operator decided otherwise.
             reads: known.and_then(|known| known.reads.clone()),
             old: facts.old.filter(|_| change.level() >= OLD_COPIES_LEVEL),
+            ephemeral: facts.ephemeral && change.level() >= EVIDENCE_LEVEL,
             ..facts.clone()
         };
         group.members.insert(*address, learnt);
@@ -381,16 +384,18 @@ pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMa
             change.tell(group.id, EventKind::Replica(replica_of(&group, *address)));
         }
     }
-    if without_priorities(&group.members) != without_priorities(&before) {
+    if without_settings(&group.members) != without_settings(&before) {
         change.put(group);
     } else if group.members != before {
         change.put_unversioned(group);
     }
 }
 
-/// What nodes of all versions have on record.
-fn without_priorities(members: &BTreeMap<Address, Member>) -> BTreeMap<Address, Member> {
+/// The members without what is known of their configuration: that changes no version.
+fn without_settings(members: &BTreeMap<Address, Member>) -> BTreeMap<Address, Member> {
     let mut members = members.clone();
-    members.values_mut().for_each(|member| member.priority = None);
+    for member in members.values_mut() {
+        (member.priority, member.ephemeral) = (None, false);
+    }
     members
 }

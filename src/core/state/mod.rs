@@ -44,7 +44,8 @@ mod zones;
 pub use apply::apply;
 use command::{CLOCKS_DIFFER_MS, HISTORIES_LEVEL};
 pub use command::{
-    Command, Entry, FORKS_LEVEL, LEVEL, MemberFacts, OTHER_ADDRESSES, Progress, ReplicaFault, ResetGroup, SwitchProof,
+    Command, EVIDENCE_LEVEL, Entry, FORKS_LEVEL, LEVEL, MemberFacts, OTHER_ADDRESSES, Progress, ReplicaFault,
+    ResetGroup, SwitchProof,
 };
 pub use diff::differences;
 pub use fleet::{AppliedFile, AppliedGroup, BEGUN_SPLITS_LEVEL, FleetChange, NewGroup, OwnChange, PoolChange};

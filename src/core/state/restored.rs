@@ -309,6 +309,7 @@ mod tests {
             automatic: true,
             fork: None,
             from_run_id: None,
+            to_run_id: None,
         });
         let mut mark = |at| {
             let old = Some(OldCopy::Since(Timestamp(at)));

@@ -59,7 +59,8 @@ fn look<T>(
         node: sources.node.id,
         times: sources.times,
     };
-    question(&scene, &Memory::new(sources.now), Purpose::Standby, sources.now)
+    let purpose = group.outage.as_ref().map_or(Purpose::Standby, |_| Purpose::Outage);
+    question(&scene, &Memory::new(sources.now), purpose, sources.now)
 }
 
 fn describe(
@@ -158,7 +159,10 @@ fn why_not_replaced(
     }
     match held_back(group, sources.times) {
         _ if group.failover.is_some() => "a failover is in progress".to_owned(),
-        Some(HeldBack::NoGoodReplica) => against_replicas(selection),
+        Some(HeldBack::NoGoodReplica) => match selection.countdown(sources.times.log) {
+            Some(when) => format!("failover {when}: {}", against_replicas(selection)),
+            None => against_replicas(selection),
+        },
         // The brake is not what has to be repaired.
         Some(HeldBack::Braked(_)) if all_are_down => against_replicas(selection),
         // Somebody gave the address of a replica to SENTINEL MONITOR.

@@ -62,6 +62,7 @@ impl Connection {
             Request::Sentinels => link.queue(&request(["PUBSUB", "NUMSUB", SENTINELS_CHANNEL])),
             // Where many clients subscribe the list is long: only Sentinels are kept of it.
             Request::SentinelList => link.queue_list(&request(["CLIENT", "LIST", "TYPE", "pubsub"]), is_sentinel),
+            Request::SavePoints => link.queue(&request(["CONFIG", "GET", "save"])),
             Request::ScriptKill => link.queue(&request(["SCRIPT", "KILL"])),
         }
     }

@@ -7,7 +7,7 @@ use super::run::{ASK_EVERY, Refused, carry_out, is_confirmed, order};
 use crate::core::model::Age;
 use crate::core::sentinel::errors::NO_SUCH_MASTER;
 use crate::core::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState};
-use crate::core::text::{data_size, span};
+use crate::core::text::{count, data_size, span};
 use crate::platform::clock::Clock;
 use crate::tools::ask::{DONE, FAILED, plain};
 use crate::tools::login::Nodes;
@@ -40,7 +40,7 @@ pub struct FailoverOptions {
     /// The new primary [default: the best replica]
     #[arg(long, value_name = "HOST:PORT")]
     to: Option<String>,
-    /// Also take a replica that was away, and lacks what was written since
+    /// Also take a replica with stale data or none; with --to, any reachable member
     #[arg(long)]
     allow_old_data: bool,
     /// Show what would happen, and do nothing
@@ -81,7 +81,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -
         nodes.say(&format!(
             "{}: {why}.\n{}\n",
             change(&group, target),
-            loss(&group, target)
+            loss(&group, target) + &overwritten(&group, target.filter(|_| options.allow_old_data))
         ));
         if options.check {
             return Ok(DONE);
@@ -205,6 +205,23 @@ fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
         }
         _ => "What the primary has written last may be lost.".to_owned(),
     }
+}
+
+/// The objection that an operator overrides, and the keys that are overwritten then.
+fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
+    let Some(target) = target.filter(|row| !row.unfit.is_empty()) else {
+        return String::new();
+    };
+    let keys = |row: &InstanceRow| row.keys.map_or("unknown data".to_owned(), |keys| count(keys, "key"));
+    let others = group.instances.iter().filter(|row| row.address != target.address);
+    let others: Vec<String> = others.map(|row| format!("{} ({})", row.address, keys(row))).collect();
+    format!(
+        "\n{}: {}.\nIts {} will replace the data of {}.",
+        target.address,
+        target.unfit,
+        keys(target),
+        others.join(", ")
+    )
 }
 
 /// Waits until the group has another primary; returns the exit code.

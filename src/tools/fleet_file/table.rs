@@ -146,6 +146,8 @@ pub(super) fn from_text(row: &Row, value: &str) -> Result<Setting, String> {
             ms if ms < *least => return Err(format!("the unit is milliseconds, and the least is {least}")),
             ms => set(ms),
         },
+        Kind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER) => set(None),
+        Kind::MsOrNever(set) => set(Some(number().map_err(|why| format!("{why} or {}", settings::NEVER))?)),
         Kind::Count(set) => {
             let count = u32::try_from(number()?).ok().filter(|count| *count > 0);
             set(count.ok_or("expected 1 or more")?)

@@ -57,6 +57,7 @@ fn member(choices: &mut Choices<'_>) -> Member {
         reads: None,
         old: None,
         promoted: false,
+        ephemeral: false,
     }
 }
 
@@ -73,6 +74,7 @@ fn setting(choices: &mut Choices<'_>) -> Setting {
     let row = TABLE[usize::from(choices.below(TABLE.len() as u8))];
     match &row.kind {
         Kind::Ms { set, .. } => set(choices.number()),
+        Kind::MsOrNever(set) => set((!choices.one_in(4)).then(|| choices.number())),
         Kind::Count(set) => set(u32::try_from(choices.number()).unwrap_or(u32::MAX)),
         Kind::Text(set) | Kind::Program { set, .. } => set(choices.text(8)),
         Kind::Choice(words) => words[usize::from(choices.below(words.len() as u8))].1.clone(),

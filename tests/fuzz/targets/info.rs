@@ -2,8 +2,8 @@
 
 use cfgserver::core::detection::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver::core::model::{
-    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
-    RunId, ServerRelease,
+    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
+    Role, RunId, ServerRelease,
 };
 
 /// Any text at all.
@@ -172,6 +172,8 @@ fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
                 .last(&["maxmemory_policy"])
                 .is_some_and(|policy| policy != "noeviction"),
         },
+        aof: aof(&lines),
+        evicted_keys: lines.number("evicted_keys"),
         snapshot_failed: lines.is("rdb_last_bgsave_status", "err"),
         log_failed: lines.is("aof_enabled", "1") && lines.is("aof_last_write_status", "err"),
         needs_replicas: lines.last(&["min_slaves_good_slaves"]).is_some(),
@@ -186,6 +188,15 @@ fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
         named_replicas,
         silent_replicas,
     })
+}
+
+fn aof(lines: &Lines) -> Aof {
+    let base_size = lines.last(&["aof_base_size"]).and_then(|size| size.parse::<u64>().ok());
+    match lines.is("aof_enabled", "1") {
+        true if base_size == Some(0) && lines.number("rdb_last_load_keys_loaded") == 0 => Aof::Created,
+        true => Aof::InUse,
+        false => Aof::Off,
+    }
 }
 
 fn loaded(lines: &Lines, keys: u64) -> Loaded {

@@ -98,6 +98,7 @@ pub(super) fn group() -> Group {
                 first: 101,
             }),
             from_run_id: Some(run_id('b')),
+            to_run_id: None,
         }],
         abort: Some(Abort {
             epoch: 69_999,

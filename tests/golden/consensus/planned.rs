@@ -58,7 +58,11 @@ pub(super) fn commands() -> Vec<Command> {
             Setting::ReplicasListed(ReplicasListed::Near),
         ],
     };
-    planned.chain(members_commands()).chain([stays]).collect()
+    let waits = Command::Set {
+        name: name("orders"),
+        settings: [Some(30_000), None].map(Setting::AcceptLossAfterMs).into(),
+    };
+    planned.chain(members_commands()).chain([stays, waits]).collect()
 }
 
 fn takeover() -> Takeover {

@@ -13,8 +13,8 @@ use cfgserver::core::detection::{Judgement, Vote, VoteReport};
 use cfgserver::core::failover_planner::Order;
 use cfgserver::core::model::Setting;
 use cfgserver::core::model::{
-    Address, Copied, EventKind, Facts, GroupName, Lineage, LinkState, Loaded, MemorySizes, Node, NodeId, ReplicaLine,
-    RequestCounts, Revision, Role, RunId, ServerRelease, Term, Verdict,
+    Address, Aof, Copied, EventKind, Facts, GroupName, Lineage, LinkState, Loaded, MemorySizes, Node, NodeId,
+    ReplicaLine, RequestCounts, Revision, Role, RunId, ServerRelease, Term, Verdict,
 };
 use cfgserver::core::state::{self, Command, Entry, SharedSetting, State};
 use cfgserver::node::board::{Board, Change};
@@ -396,6 +396,8 @@ impl Shared {
             keys: 5,
             volatile_keys: 0,
             loaded: Loaded::Unknown,
+            aof: Aof::Off,
+            evicted_keys: 0,
             clients: 1,
             uptime_s: 100,
             memory: MemorySizes::default(),

@@ -430,6 +430,11 @@ impl FakeCluster {
         self.memories.insert(group.id, memory);
         match asked {
             Ok(actions) => {
+                if let [Action::Propose(record @ Command::Learn { .. })] = actions.as_slice() {
+                    self.print(render::command(&self.names(), record));
+                    self.commit(record);
+                    return self.manual_failover(name, options);
+                }
                 for action in actions {
                     self.act(&group, action);
                 }

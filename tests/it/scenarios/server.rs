@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver::core::failover_planner::Order;
 use cfgserver::core::model::{
-    Address, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role,
-    RunId, ServerRelease,
+    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
+    Role, RunId, ServerRelease,
 };
 
 /// How long a full copy of the data takes.
@@ -18,6 +18,14 @@ const NOWHERE: Address = Address {
     ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
     port: 0,
 };
+
+/// What an instance persists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disk {
+    Nothing,
+    Snapshots,
+    AppendOnly,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Server {
@@ -55,6 +63,8 @@ pub(super) struct Server {
     pub(super) keys_max: u64,
     /// What it had when it was started, as far as its version shows that.
     pub(super) loaded: Loaded,
+    pub(super) disk: Disk,
+    evicted_keys: u64,
     pub(super) priority: u32,
     pub(super) loading: bool,
     /// It cannot save: refuses writes, and replies to PING with an error.
@@ -98,6 +108,8 @@ impl Server {
             keys: 0,
             keys_max: u64::MAX,
             loaded: Loaded::Unknown,
+            disk: Disk::Snapshots,
+            evicted_keys: 0,
             priority: 100,
             loading: false,
             cannot_save: false,
@@ -150,6 +162,10 @@ impl Server {
         }
         if !keeps_data || self.is_dragonfly() {
             self.fresh_lineage();
+        } else if self.disk == Disk::AppendOnly {
+            // The file has every write, and no replication id.
+            self.fresh_lineage();
+            (self.offset, self.second_offset, self.has_backlog) = (0, 0, false);
         }
     }
 
@@ -191,6 +207,12 @@ impl Server {
                 replid2: None,
             };
         }
+    }
+
+    /// Begins a full sync. It only ends with an order: Redis needs a minute to notice that its source is silent.
+    pub(super) fn begin_endless_sync(&mut self, now: u64) {
+        lose_link(self, now);
+        self.syncing_until = Some(u64::MAX);
     }
 
     /// SLAVEOF NO ONE.
@@ -319,6 +341,12 @@ impl Server {
             keys: self.keys,
             volatile_keys: 0,
             loaded: self.loaded,
+            aof: if self.disk == Disk::AppendOnly {
+                Aof::InUse
+            } else {
+                Aof::Off
+            },
+            evicted_keys: self.evicted_keys,
             clients: 1,
             uptime_s: 1,
             memory: MemorySizes::default(),
@@ -374,7 +402,7 @@ pub(super) fn replicate(servers: &mut BTreeMap<Address, Server>, now: u64) {
             lose_link(server, now);
             continue;
         };
-        if !server.answers() || server.loading {
+        if !server.answers() || server.loading || server.syncing_until == Some(u64::MAX) {
             continue;
         }
         if !primary.answers() || primary.loading || server.stuck {
@@ -398,6 +426,9 @@ pub(super) fn replicate(servers: &mut BTreeMap<Address, Server>, now: u64) {
         }
         if server.link_up {
             server.lineage = primary.lineage.clone();
+            if server.offset != primary.offset {
+                server.evicted_keys += primary.keys.saturating_sub(server.keys_max);
+            }
             server.offset = primary.offset;
             server.keys = primary.keys.min(server.keys_max);
         }

@@ -1,23 +1,24 @@
 //! The steps of scenario files.
 //!
 //! ```text
-//! nodes N | level N | redis A [of B] [keys N] [offset N] [priority N] [version V] | monitor G A quorum N | set G OPTION VALUE
+//! nodes N | level N | redis A [of B] [keys N] [offset N] [priority N] [version V] [disk none|aof]
+//! monitor G A quorum N | set G OPTION VALUE
 //! set G failover on|off | set G failover off for MS |
 //! tick MS | kill A | hang A | resume A | restart A [empty | saved OFFSET|none KEYS] [of B | alone] | write A N [keys N] | flush A
 //! stuck A yes|no | loading A yes|no | cannot-save A yes|no | priority A N | refuse A TEXT | drop A | slaveof A B|none [by-name]
-//! held-up-for A B | evicts-above A N |
+//! held-up-for A B | evicts-above A N | full-sync A: one that never ends
 //! names | name A HOST | announce A HOST | dns HOST A|none | move A PLACE: host names, and another address for A
 //! listed A PLACE [silent]: its primary lists A there, and A answers there, too, or does not
-//! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G
+//! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G | next G
 //! ```
 
-use cfgserver::core::failover_planner::{self, FailoverOptions};
+use cfgserver::core::failover_planner::{self, FailoverOptions, Memory};
 use cfgserver::core::model::{Address, Automatic, GroupName, HostName, Setting, Stage, Timestamp};
 use cfgserver::core::settings::{self, Kind};
 use cfgserver::core::state::{Command, Outcome, ResetGroup, SharedSetting};
 
 use super::cluster::FakeCluster;
-use super::server::Server;
+use super::server::{Disk, Server};
 
 pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
     let words: Vec<&str> = line.split_whitespace().collect();
@@ -58,6 +59,7 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
         ["failover", name] => cluster.manual_failover(name, FailoverOptions::default()),
         ["failover", name, options @ ..] => cluster.manual_failover(name, parse_options(options)),
         ["reset", name] => reset(cluster, name),
+        ["next", name] => next_attempt(cluster, name),
         ["show", name] => show(cluster, name),
         ["crash", "leader"] => cluster.crash_leader(),
         ["crash", "nodes"] => cluster.crash_nodes(),
@@ -97,6 +99,8 @@ fn redis(cluster: &mut FakeCluster, name: &str, options: &[&str]) {
             ["offset", offset] => server.offset = number(offset),
             ["priority", priority] => server.priority = number(priority),
             ["version", version] => server.version = (*version).to_owned(),
+            ["disk", "none"] => server.disk = Disk::Nothing,
+            ["disk", "aof"] => server.disk = Disk::AppendOnly,
             _ => panic!("what is {pair:?}?"),
         }
     }
@@ -146,6 +150,7 @@ fn set(cluster: &mut FakeCluster, name: &str, option: &str, value: &str) {
     let row = settings::find(option.as_bytes()).unwrap_or_else(|| panic!("what is {option:?}?"));
     let setting = match &row.kind {
         Kind::Ms { set, .. } => set(number(value)),
+        Kind::MsOrNever(set) => set((value != settings::NEVER).then(|| number(value))),
         Kind::Count(set) => set(number(value)),
         Kind::Text(set) | Kind::Program { set, .. } => set(value.to_owned()),
         Kind::Choice(words) => {
@@ -213,6 +218,7 @@ fn change_server(cluster: &mut FakeCluster, change: &str, name: &str, options: &
             server.offset += 20;
         }
         ("evicts-above", [keys]) => server.keys_max = number(keys),
+        ("full-sync", []) => server.begin_endless_sync(now),
         ("stuck", [_]) => server.stuck = yes,
         ("loading", [_]) => server.loading = yes,
         ("cannot-save", [_]) => server.cannot_save = yes,
@@ -245,6 +251,16 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
         twin: None,
         old_data: words.first() == Some(&"allow-old-data"),
     }
+}
+
+/// Prints when the next failover is due, as `CFG EXPLAIN` does.
+fn next_attempt(cluster: &mut FakeCluster, name: &str) {
+    let (group, now) = (cluster.group(name), cluster.instant());
+    let lines = cluster.with_scene(&group, |scene| {
+        failover_planner::explain(scene, &Memory::new(now), None, now)
+    });
+    let line = lines.into_iter().find(|line| line.starts_with("next attempt"));
+    cluster.print(line.unwrap());
 }
 
 fn show(cluster: &mut FakeCluster, name: &str) {

@@ -8,7 +8,7 @@ use cfgserver::core::failover_planner::{self, Scene};
 use cfgserver::core::model::{Address, Facts, Group, Instant, LinkState, NodeId, Sighting, Verdict};
 
 use super::cluster::FakeCluster;
-use super::server::Server;
+use super::server::{Disk, Server};
 
 const INFO_EVERY_MS: u64 = 1_000;
 
@@ -50,7 +50,12 @@ impl FakeCluster {
         let mut facts = false;
         let silent = now.since(sighting.ok_reply_at) >= group.config.silence_ms();
         let newly_down = silent && !sighting.verdict.is_down();
+        let server = self.at(address);
+        let refused = server.is_some_and(|server| !server.alive) && !self.cut.contains(&(node, address));
+        let newly_refused = refused && !sighting.refused && sighting.verdict.is_down();
+        sighting.refused = refused;
         if self.reaches(node, address) {
+            sighting.has_save_points = server.map(|server| server.disk == Disk::Snapshots);
             let reconnected = sighting.link == LinkState::Disconnected;
             sighting.link = LinkState::Connected;
             sighting.reply_at = now;
@@ -66,6 +71,9 @@ impl FakeCluster {
                 self.read_info(sighting, address, now);
                 facts = known != sighting.facts;
             }
+            if sighting.facts.as_ref().is_some_and(|facts| facts.is_receiving()) {
+                sighting.in_sync_at = Some(sighting.ok_reply_at);
+            }
         } else {
             sighting.link = LinkState::Disconnected;
             if newly_down {
@@ -73,7 +81,7 @@ impl FakeCluster {
             }
         }
         News {
-            verdict: before != sighting.verdict,
+            verdict: before != sighting.verdict || newly_refused,
             facts,
         }
     }

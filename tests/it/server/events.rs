@@ -81,6 +81,7 @@ impl Switching {
             automatic: false,
             fork: None,
             from_run_id: None,
+            to_run_id: None,
         });
         let extra = self.group.switches.len().saturating_sub(Group::SWITCHES_MAX);
         self.group.switches.drain(..extra);

@@ -249,9 +249,10 @@ impl Simulation {
         }
     }
 
-    /// What regions mean for a group: likewise taken from the time.
+    /// Which replicas may be promoted or listed: likewise taken from the time.
     fn draw_region_rule(&self) -> String {
         match self.core.now / 4 % 4 {
+            0 if self.core.now % 2 == 1 => format!(" accept-loss-after-milliseconds {}", 5_000),
             0 => format!(" failover-region {}", "any"),
             1 => format!(" failover-region {}", "auto"),
             2 => format!(" replicas-listed {}", "near"),

@@ -1,8 +1,8 @@
-//! The brake on flapping: after two automatic switches within an hour the next ones wait, longer every time. Told by the
-//! log's own time; where a wall clock jumped nothing can be said.
+//! The brake on flapping: after two false alarms within an hour, a primary that still runs is replaced only after a wait, longer every
+//! time. Told by the log's own time; where a wall clock jumped nothing can be said.
 
 use cfgserver_core::core::failover_planner::Elsewhere;
-use cfgserver_core::core::model::FailoverKind;
+use cfgserver_core::core::model::{FailoverKind, Member, Switch};
 use cfgserver_core::core::state::{Command, Outcome};
 
 use super::{Invariant, Scene, nodes};
@@ -46,10 +46,19 @@ impl Invariant for Brake {
         if is_taken_over || nodes(scene).any(|node| node.skewed) {
             return Ok(());
         }
-        let recent = group
-            .switches
-            .iter()
-            .filter(|switch| switch.automatic && now.0 - switch.at.0 < WINDOW_MS);
+        // The process that was replaced runs on, and has been seen to follow.
+        let is_false_alarm = |switch: &&Switch| {
+            let former = scene.server_at(switch.from).filter(|server| server.running);
+            let is_back = group.members.get(&switch.from).is_some_and(Member::has_copy);
+            switch.automatic && is_back && former.is_some_and(|server| Some(server.run_id()) == switch.from_run_id)
+        };
+        let recorded = group.primary_member().and_then(|member| member.run_id.clone());
+        let primary = scene.server_at(group.primary);
+        if !primary.is_some_and(|server| server.running && Some(server.run_id()) == recorded) {
+            return Ok(());
+        }
+        let recent = group.switches.iter().filter(|switch| now.0 - switch.at.0 < WINDOW_MS);
+        let recent = recent.filter(is_false_alarm);
         let count = recent.clone().count() as u32;
         let Some(last) = recent.clone().next_back().filter(|_| count >= 2) else {
             return Ok(());

@@ -1,18 +1,21 @@
-//! No instance with old data is promoted unless an operator says so: one that was stopped while clients wrote to its group, or
-//! that was started with an older snapshot, and has copied nothing since, may lack any number of writes.
+//! A replica that was restarted, and lacks a long stretch of the primary's writes, is not promoted before the wait that the operator has
+//! configured is over: the primary may be back with them.
 
 use cfgserver_core::core::model::FailoverKind;
 
-use super::{Invariant, Scene};
+use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
-use crate::redis::Server;
+
+/// The manual: a replica may have been away for ten times down-after, and a busy one may lag by 20 s.
+const AWAY_DOWN_AFTERS: u64 = 10;
+const LAG_MS: u64 = 20_000;
 
 #[derive(Default)]
 pub(super) struct OldData;
 
 impl Invariant for OldData {
     fn name(&self) -> &'static str {
-        "old data is promoted by operators only"
+        "old data is not promoted before the wait is over"
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
@@ -27,24 +30,34 @@ impl Invariant for OldData {
         else {
             return Ok(());
         };
-        let is_replica = applied.group(*group).is_some_and(|group| group.primary != *candidate);
-        // A process that is gone is not promoted.
-        let is_there = |chosen: &&Server| chosen.running && chosen.run_id() == *run_id;
-        let chosen = scene.server_at(*candidate).filter(is_there);
-        let Some(chosen) = chosen.filter(|_| is_replica) else {
+        let fleet = scene.fleet();
+        let Some(group) = applied.group(*group) else {
             return Ok(());
         };
-        // Writes to a primary that had come back empty are no reason to give up the data that it had before.
-        let primary = applied.group(*group).and_then(|group| scene.server_at(group.primary));
-        let root = |server: &Server| scene.fleet().lineages.root(&format!("{:040x}", server.lineage));
-        if primary.is_some_and(|primary| root(primary) != root(chosen)) {
+        let Some((chosen, primary)) = fleet.at(*candidate).zip(fleet.at(group.primary)) else {
+            return Ok(());
+        };
+        let (server, lost) = (&fleet.servers[chosen], &fleet.servers[primary]);
+        // A process that is gone is not promoted. Writes to a primary that came back empty are no reason to give up the data before.
+        let root = |lineage: u32| fleet.lineages.root(&format!("{lineage:040x}"));
+        if !server.running || server.run_id() != *run_id || root(server.lineage) != root(lost.lineage) {
             return Ok(());
         }
         scene.judges(self.name());
-        if chosen.lacks_writes {
+        let Some((first, last)) = fleet.missed_writes(chosen, primary) else {
+            return Ok(());
+        };
+        let silence_ms = group.config.silence_ms();
+        let allowed_ms = (AWAY_DOWN_AFTERS * silence_ms).max(LAG_MS) + silence_ms;
+        let waited_ms = scene.now() - last;
+        let has_waited = group.config.accept_loss_after_ms.is_some_and(|ms| waited_ms >= ms);
+        // A clock that jumps ends the wait early.
+        let is_timed = nodes(scene).all(|node| !node.skewed);
+        if server.started_at > first && last - first > allowed_ms && !has_waited && is_timed {
             return Err(format!(
-                "{} is chosen, which was stopped while clients wrote, and has copied nothing since",
-                chosen.name
+                "{} is chosen {waited_ms} ms after the last write, and lacks the writes of {} ms",
+                server.name,
+                last - first
             ));
         }
         Ok(())

@@ -27,6 +27,9 @@ impl Fleet {
             "rdb_changes_since_last_save:{}\r\n",
             keys.abs_diff(server.loaded_keys)
         );
+        if server.appends {
+            _ = write!(text, "aof_base_size:{}\r\n", if server.found_file { 89 } else { 0 });
+        }
         if server.version.starts_with('7') {
             _ = write!(text, "rdb_last_load_keys_loaded:{}\r\n", server.loaded_keys);
         }

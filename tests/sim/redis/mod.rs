@@ -8,6 +8,7 @@ mod facts;
 mod info;
 mod keeping;
 mod keys;
+mod ledger;
 mod lineages;
 mod process;
 mod replication;
@@ -74,6 +75,8 @@ pub(crate) struct Fleet {
     pub(crate) deleted: Vec<usize>,
     /// Writes of single keys, oldest first.
     key_writes: Vec<keys::KeyWrite>,
+    /// Every write that a client was told is done.
+    writes: Vec<ledger::Acknowledged>,
     /// The present, for those.
     pub(crate) now: u64,
     /// What was parsed last of each.

@@ -2,11 +2,6 @@
 
 use super::{Fleet, Index, Replica};
 
-/// After so long, nodes know that a primary is back.
-const NOTICED_MS: u64 = 3_500;
-/// What a primary writes in its last second, any replica may lack.
-const LAST_MS: u64 = 1_000;
-
 impl Fleet {
     /// The process ends.
     pub(crate) fn stop(&mut self, who: Index, now: u64) {
@@ -34,30 +29,11 @@ impl Fleet {
             .extend(ended.into_iter().map(|(id, conn)| (who, id, conn.owner)));
     }
 
-    /// Those that are stopped do not get a write of their group. Whether a primary that is back for a moment has got one, no node
-    /// can know yet; and behind a cut they would not have got it if they ran.
-    pub(super) fn pass_by_stopped(&mut self, who: Index, now: u64) {
-        let (home, started_at) = (self.servers[who].home, self.servers[who].started_at);
-        let root = |lineage: u32| self.lineages.root(&format!("{lineage:040x}"));
-        // One that came back empty has other data.
-        let its = root(self.servers[who].lineage);
-        let reached = self.servers.iter_mut().enumerate();
-        let stopped = reached
-            .filter(|(at, _)| !self.cut.contains(&(who.min(*at), who.max(*at))))
-            .map(|(_, other)| other)
-            .filter(|other| !other.running && other.home == home && root(other.lineage) == its);
-        for other in stopped.filter(|other| now > other.stopped_at + LAST_MS) {
-            other.lacks_writes |= started_at <= other.stopped_at || now > started_at + NOTICED_MS;
-        }
-    }
-
     /// What a stopped instance has on its disk is a snapshot from so many bytes before its end.
     pub(crate) fn keep_old_snapshot(&mut self, who: Index, bytes: u64) {
         let server = &mut self.servers[who];
         if !server.appends && !server.running {
-            let kept = server.offset.saturating_sub(bytes).max(2);
-            server.lacks_writes |= kept < server.offset;
-            server.offset = kept;
+            server.offset = server.offset.saturating_sub(bytes).max(2);
         }
     }
 
@@ -79,6 +55,7 @@ impl Fleet {
         };
         let server = &mut self.servers[who];
         server.running = true;
+        server.found_file = keeps_data;
         server.starts += 1;
         server.started_at = now;
         server.follows = server.saved_follows;

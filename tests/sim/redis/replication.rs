@@ -2,6 +2,7 @@
 
 use cfgserver_node::redis::Answer;
 
+use super::ledger::Acknowledged;
 use super::server::Copied;
 use super::{Emptied, Fleet, Index, Overwritten, Replica};
 
@@ -121,8 +122,6 @@ impl Fleet {
             return false;
         }
         server.keys = server.keys.max(1);
-        // What clients write to has the data of the group, however old that was.
-        server.lacks_writes = false;
         let lineage = server.lineage;
         let parts = self.emptied.iter_mut();
         let open = parts.filter(|part| part.lineage == lineage && part.to == u64::MAX);
@@ -133,7 +132,10 @@ impl Fleet {
             server.written.drain(..WRITTEN_MAX / 2);
         }
         server.written.push((now, offset + bytes));
-        self.pass_by_stopped(who, now);
+        self.writes.push(Acknowledged {
+            at: now,
+            end: (lineage, offset + bytes),
+        });
         true
     }
 
@@ -309,7 +311,6 @@ impl Fleet {
 
     pub(super) fn stream(&mut self, who: Index, from: Index) {
         let lineage = self.servers[from].lineage;
-        self.servers[from].lacks_writes = false;
         let server = &mut self.servers[who];
         if server.lineage != lineage {
             server.second_lineage = Some(server.lineage);
@@ -318,7 +319,6 @@ impl Fleet {
         }
         server.place_lost = false;
         server.has_backlog = true;
-        server.lacks_writes = false;
         server.replica = Replica::Up { from, stalled: None };
         server.generation += 1;
         server.link_lost_at = None;
@@ -385,11 +385,10 @@ impl Fleet {
         let server = &mut self.servers[who];
         server.offset = copy.offset;
         server.keys = copy.keys;
-        server.loaded_keys = copy.keys;
+        (server.loaded_keys, server.found_file) = (copy.keys, true);
         server.lineage = copy.lineage;
         server.second_lineage = None;
         server.home = copy.home;
-        server.lacks_writes = false;
         if !goes_on {
             self.servers[who].replica = Replica::Up { from, stalled: None };
             self.lose_link(who, now, RETRY_MS);

@@ -21,8 +21,6 @@ pub(crate) struct Server {
     pub(crate) started_at: u64,
     /// When its last process ended.
     pub(crate) stopped_at: u64,
-    /// Clients wrote to its group while it was stopped, or it was started with an older snapshot; and it has copied nothing since.
-    pub(crate) lacks_writes: bool,
     pub(crate) hung_until: u64,
     pub(crate) loading_until: u64,
     pub(crate) paused_until: u64,
@@ -45,6 +43,8 @@ pub(crate) struct Server {
     pub(crate) load_ms: u64,
     /// Its data is in an append-only file, which knows nothing of streams.
     pub(crate) appends: bool,
+    /// This process has loaded a file, or written one with a full copy.
+    pub(crate) found_file: bool,
     /// Which stream it has, and how much of it; while a link is up it has more.
     pub(crate) lineage: u32,
     pub(crate) second_lineage: Option<u32>,
@@ -137,7 +137,7 @@ impl Server {
             starts: 1,
             started_at: 0,
             stopped_at: 0,
-            lacks_writes: false,
+            found_file: true,
             hung_until: 0,
             loading_until: 0,
             paused_until: 0,

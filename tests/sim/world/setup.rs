@@ -252,6 +252,7 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
                 reads: None,
                 old: None,
                 promoted: false,
+                ephemeral: false,
             };
             (server.address, facts)
         })

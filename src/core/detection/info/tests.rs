@@ -107,6 +107,20 @@ fn what_a_process_had_at_its_start_depends_on_the_version() {
 }
 
 #[test]
+fn the_base_size_shows_whether_an_append_only_file_was_loaded() {
+    let aof = |lines: &str| {
+        parse_info(format!("run_id:a\nrole:master\n{lines}").as_bytes())
+            .unwrap()
+            .aof
+    };
+    assert_eq!(aof("aof_enabled:0\n"), Aof::Off);
+    assert_eq!(aof("aof_enabled:1\naof_base_size:0\n"), Aof::Created);
+    assert_eq!(aof("aof_enabled:1\naof_base_size:89\n"), Aof::InUse);
+    let turned_on_later = "aof_enabled:1\naof_base_size:0\nrdb_last_load_keys_loaded:7\n";
+    assert_eq!(aof(turned_on_later), Aof::InUse);
+}
+
+#[test]
 fn a_link_that_was_never_up_has_no_age() {
     let facts = info("role:slave\nmaster_link_status:down\nmaster_link_down_since_seconds:-1\n");
     assert_eq!(facts.primary_link_down_ms, None);

@@ -3,13 +3,9 @@
 
 use std::fmt;
 
+use crate::core::failover_planner::data::estimate::{HEADROOM_PART, ORDINARY_PART};
 use crate::core::model::{Facts, MemorySizes};
 use crate::core::text::{count, data_size};
-
-/// Less than this part of `maxmemory` is soon written.
-const LEFT_PART: u64 = 16;
-/// The same where the `maxmemory` of the primary is not known: it had more if the replica has got so much more than its own.
-const UNKNOWN_PART: u64 = 4;
 
 /// Why a replica would refuse writes, or drop keys, as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +69,7 @@ impl fmt::Display for TooLittleMemory {
 }
 
 fn is_full(memory: MemorySizes) -> bool {
-    memory.limit > 0 && memory.used > memory.limit - memory.limit / LEFT_PART
+    memory.limit > 0 && memory.used > memory.limit - memory.limit / HEADROOM_PART
 }
 
 /// Whether a replica would drop keys as the primary that the present one keeps.
@@ -87,9 +83,10 @@ pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Opt
     // A primary that evicts is always full, and its replicas use a little more or less than it does.
     let tolerated = match primary.map(|primary| primary.memory) {
         Some(its) if its.limit > 0 && its.limit <= memory.limit => return None,
-        Some(its) if its.evicts && is_full(its) => memory.limit / LEFT_PART,
+        Some(its) if its.evicts && is_full(its) => memory.limit / HEADROOM_PART,
         Some(_) => 0,
-        None => memory.limit / UNKNOWN_PART,
+        // The primary had a larger limit if the replica got so much more than its own.
+        None => memory.limit / ORDINARY_PART,
     };
     (evicts && over > tolerated).then_some(TooLittleMemory {
         limit: memory.limit,

@@ -1,27 +1,25 @@
-//! May a replica that is well lead its group? One list of what speaks against that, and which failovers mind it:
+//! May a replica lead its group? What speaks against that apart from the age of its data, and which failovers mind it:
 //!
-//! | | the primary is lost | by plan | old data is accepted, or the primary has lost its own |
-//! |---|---|---|---|
-//! | it has dropped keys | yes | yes | no: such replicas come last |
-//! | it would drop keys as the primary | yes | yes | no |
-//! | it would refuse writes as the primary | no: such replicas come last | yes | no |
-//! | copies in other regions could not follow its release | no | yes | no |
+//! | | the primary is lost | by plan |
+//! |---|---|---|
+//! | it would evict keys, or refuse writes, as the primary | no: such replicas come last | yes |
+//! | copies in other regions could not follow its release | no | yes |
 //!
 //! A primary that is back with a little less than a replica has goes before one that would keep fewer keys.
 
 use std::sync::Arc;
 
 use crate::core::failover_planner::candidates::hindrance::{hindrance, too_little_memory};
-use crate::core::failover_planner::candidates::missing_keys::{MissingKeys, missing_keys};
 use crate::core::failover_planner::candidates::release::left_behind;
 use crate::core::failover_planner::candidates::selection::Purpose;
 use crate::core::failover_planner::candidates::unfit::Unfit;
+use crate::core::failover_planner::data::missing_keys::{MissingKeys, missing_keys};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::model::{Address, Facts, KeyCount};
 
 /// Everything that speaks against this replica as the primary.
 pub(super) fn check(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, facts: &Facts) -> Result<(), Unfit> {
-    if purpose.wants_most() {
+    if !purpose.has_primary() {
         let is_back = matches!(purpose, Purpose::Returned { .. });
         let fault = is_back.then(|| keeps_fewer_keys(builder, address, facts)).flatten();
         return fault.map_or(Ok(()), Err);
@@ -175,6 +173,10 @@ mod tests {
         let minded = |change: fn(&mut Facts, &mut Facts)| EACH.map(|purpose| against(purpose, change).is_some());
         assert_eq!(minded(|_, _| {}), [false; 6]);
         assert_eq!(
+            minded(|_, replica| replica.keys = 8_000),
+            [false, false, true, true, true, false]
+        );
+        assert_eq!(
             minded(|_, replica| replica.keys = 1_400),
             [true, true, true, true, true, false]
         );
@@ -185,7 +187,7 @@ mod tests {
         let evicts = |_: &mut Facts, replica: &mut Facts| {
             (replica.memory.used, replica.memory.limit, replica.memory.evicts) = (14 << 20, 6 << 20, true);
         };
-        assert_eq!(minded(evicts), [true, true, true, true, true, false]);
+        assert_eq!(minded(evicts), [false, false, true, true, true, false]);
         let refuses = |_: &mut Facts, replica: &mut Facts| {
             (replica.memory.used, replica.memory.limit) = (14 << 20, 6 << 20);
         };
@@ -242,7 +244,7 @@ mod tests {
             ..MemorySizes::default()
         };
         let unfit = |primary: u64, replica: u64| {
-            against(Purpose::Outage, |one, other| {
+            against(Purpose::Standby, |one, other| {
                 (one.memory, other.memory) = (memory(primary), memory(replica));
                 other.memory.used = one.memory.used;
             })
@@ -255,7 +257,7 @@ mod tests {
     #[test]
     fn a_replica_may_not_drop_a_single_key_that_the_primary_has_room_for() {
         let is_unfit = |primary_limit: u64, used: u64| {
-            let unfit = against(Purpose::Outage, |primary, replica| {
+            let unfit = against(Purpose::Standby, |primary, replica| {
                 for (facts, limit) in [(primary, primary_limit), (replica, 1 << 30)] {
                     (facts.memory.used, facts.memory.limit, facts.memory.evicts) = (used, limit, true);
                 }

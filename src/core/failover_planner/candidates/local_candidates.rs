@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn a_replica_that_is_up_may_still_be_unfit() {
         assert!(is_fit(|_| {}));
-        assert!(!is_fit(|facts| facts.sync_in_progress = true));
+        assert!(!is_fit(|facts| facts.loading = true));
         assert!(!is_fit(|facts| facts.priority = Some(0)));
     }
 

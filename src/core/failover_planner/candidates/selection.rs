@@ -8,19 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::core::defects::{self, Mutation};
-use crate::core::failover_planner::candidates::empty_replica::{self, OFFSET_WITHOUT_DATA, offset};
-use crate::core::failover_planner::candidates::hindrance::hindrance;
+use crate::core::failover_planner::candidates::hindrance::{hindrance, too_little_memory};
 use crate::core::failover_planner::candidates::release::needs_upgrade;
 use crate::core::failover_planner::candidates::unfit::Unfit;
-use crate::core::failover_planner::candidates::{absence, copy, home, leading};
+use crate::core::failover_planner::candidates::{home, leading};
+use crate::core::failover_planner::data::{self, Grade, Replica};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::record_members::{in_sync, restarted_with_its_data};
-use crate::core::failover_planner::safety::identity::{
-    copied_other_data, evidence, group_lineage, related, same_replid,
-};
-use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::record_members::in_sync;
+use crate::core::failover_planner::safety::identity::{claimed_elsewhere, evidence, group_lineage, related};
 use crate::core::failover_planner::{Memory, Scene, same_process};
-use crate::core::model::{Address, Age, Facts, Instant, Lineage, LinkState, Member, Role, RunId, Verdict};
+use crate::core::model::{Address, Age, Facts, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
 
 /// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
 const SILENCE_MS_MAX: Age = 5_000;
@@ -51,6 +48,8 @@ pub enum Purpose {
     Twin,
     /// An operator's failover that accepts old data.
     OldData,
+    /// The same, to a member that the operator names: any reachable one is accepted.
+    Override,
     /// The primary lost its data. INFO of replicas from before that does not count.
     Emptied {
         /// When that was noticed.
@@ -66,7 +65,11 @@ pub enum Purpose {
 impl Purpose {
     /// Whether the replica with most of the history is wanted, whatever speaks for another one.
     pub(super) fn wants_most(self) -> bool {
-        matches!(self, Self::Emptied { .. } | Self::Returned { .. } | Self::OldData)
+        matches!(self, Self::Emptied { .. } | Self::Returned { .. }) || self.accepts_old_data()
+    }
+
+    pub(in crate::core::failover_planner) fn accepts_old_data(self) -> bool {
+        matches!(self, Self::OldData | Self::Override)
     }
 
     /// Whether the primary stays in its region. Elsewhere may be the only copy of lost data.
@@ -80,12 +83,12 @@ impl Purpose {
     }
 
     /// Whether the primary steps down once the candidate has all of its writes.
-    pub(super) fn is_coordinated(self) -> bool {
+    pub(in crate::core::failover_planner) fn is_coordinated(self) -> bool {
         matches!(self, Self::Coordinated | Self::Twin)
     }
 
     /// Whether the primary is well.
-    fn has_primary(self) -> bool {
+    pub(in crate::core::failover_planner) fn has_primary(self) -> bool {
         self == Self::Standby || self.moves_by_plan()
     }
 }
@@ -104,6 +107,27 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// The instance that a failover waits for, and until when; no end if it waits for an operator.
+    pub fn wait(&self) -> Option<(Address, Option<Timestamp>)> {
+        let mut unfit = self.unfit.values().filter(|_| self.chosen.is_none());
+        unfit.find_map(|why| match why {
+            Unfit::Waiting { on, until, .. } => Some((*on, *until)),
+            _ => None,
+        })
+    }
+
+    /// When the wait ends, for operators.
+    pub fn countdown(&self, now: Timestamp) -> Option<String> {
+        let (on, until) = self.wait()?;
+        Some(match until {
+            Some(until) => {
+                let left_s = until.0.saturating_sub(now.0).div_ceil(1_000);
+                format!("in {left_s} s, unless {on} is back by then (accept-loss-after-milliseconds)")
+            }
+            None => format!("when {on} is back (accept-loss-after-milliseconds is never)"),
+        })
+    }
+
     /// The reasons as texts. They contain no ages, so that a text changes only with its reason.
     pub fn reasons(&self) -> BTreeMap<Address, Arc<str>> {
         self.unfit
@@ -116,12 +140,12 @@ impl Selection {
 /// Order of the fit replicas: the smallest rank is the best.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Old data is promoted only if there is no other candidate.
-    old: bool,
-    /// A stray master may have other data: promoted only if there is no other candidate.
+    /// Worse data is promoted only if there is no other candidate.
+    grade: Grade,
+    /// A stray master may have other data: the same.
     stray: bool,
-    /// It has dropped keys: the same, where that is accepted at all.
-    lacks_keys: bool,
+    /// As the primary it would evict keys that the present one keeps: the same.
+    evicts: bool,
     /// Offset and keys, if the most data is wanted.
     most: std::cmp::Reverse<(u64, u64)>,
     /// An instance on a drained host is promoted only if there is no other candidate.
@@ -162,8 +186,8 @@ pub fn select(scene: &Scene<'_>, memory: &Memory, purpose: Purpose, now: Instant
         selection.copies += u64::from(has_copy(&builder, *address, member));
         match fitness_by_place(&builder, purpose, *address, member) {
             Err(unfit) => _ = selection.unfit.insert(*address, explained(scene, *address, unfit)),
-            Ok(facts) => {
-                let rank = rank(&builder, purpose, *address, member, &facts);
+            Ok((facts, grade)) => {
+                let rank = rank(&builder, purpose, (*address, member), &facts, grade);
                 fit.push((rank, *address, facts.run_id.clone()));
             }
         }
@@ -187,12 +211,13 @@ fn fitness_by_place(
     purpose: Purpose,
     address: Address,
     member: &Member,
-) -> Result<Arc<Facts>, Unfit> {
-    let facts = fitness(builder, purpose, address, member)?;
-    if purpose.stays_home() && !may_return(builder, purpose, address) {
+) -> Result<(Arc<Facts>, Grade), Unfit> {
+    let fit = fitness(builder, purpose, address, member);
+    let would_be_fit = matches!(fit, Ok(_) | Err(Unfit::Waiting { .. }));
+    if would_be_fit && purpose.stays_home() && !may_return(builder, purpose, address) {
         home::check(builder, address)?;
     }
-    Ok(facts)
+    fit
 }
 
 /// Whether a failover may lead back to a replica in the home of its pool. A primary that is silent together with its whole region may
@@ -243,7 +268,7 @@ pub(in crate::core::failover_planner) fn judge(
     now: Instant,
 ) -> Result<RunId, Unfit> {
     let member = scene.group.members.get(&address).ok_or(Unfit::Unseen)?;
-    let facts = fitness(&PlanBuilder::new(scene, memory, now), purpose, address, member)?;
+    let (facts, _) = fitness(&PlanBuilder::new(scene, memory, now), purpose, address, member)?;
     Ok(facts.run_id.clone())
 }
 
@@ -252,13 +277,19 @@ fn priority(member: &Member, facts: &Facts) -> u32 {
     facts.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
 }
 
-fn rank(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, member: &Member, facts: &Facts) -> Rank {
+fn rank(
+    builder: &PlanBuilder<'_>,
+    purpose: Purpose,
+    (address, member): (Address, &Member),
+    facts: &Facts,
+    grade: Grade,
+) -> Rank {
     let scene = builder.scene;
     let lineage = group_lineage(scene.group);
     let offset = if defects::is_on(Mutation::OffsetIgnored) {
         0
     } else {
-        copy::amount(facts)
+        facts.data_offset()
     };
     // A coordinated failover waits until the candidate has everything: offsets that were read at different moments differ.
     let data = match purpose {
@@ -267,20 +298,20 @@ fn rank(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, member: &
     };
     let left_behind = left_behind(builder, facts);
     let primary = builder.facts(builder.group.primary);
-    let is_hindered = hindrance(facts, primary.as_ref().map(|(facts, _)| &**facts)).is_some();
+    let primary = primary.as_ref().map(|(facts, _)| &**facts);
+    let is_hindered = hindrance(facts, primary).is_some();
     let is_planned = purpose.has_primary();
     let stays_away = !home::leads_back(builder, address);
-    let is_old = || absence::check(builder, Purpose::Outage, address, member, facts).is_err();
-    let most = if purpose.wants_most() {
+    let most = if purpose.wants_most() || grade > Grade::Incomplete {
         (offset, facts.keys)
     } else {
         (0, 0)
     };
     Rank {
-        old: purpose == Purpose::OldData && is_old(),
+        grade,
         // An instance that is restarted without its configuration is a master, whatever it has. One that others promoted has most.
-        stray: facts.role == Role::Primary && purpose != Purpose::OldData && !member.promoted,
-        lacks_keys: purpose.wants_most() && leading::missing(builder, address, facts).is_some(),
+        stray: facts.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
+        evicts: !purpose.wants_most() && too_little_memory(facts, primary).is_some(),
         most: std::cmp::Reverse(most),
         drained: scene.elsewhere.is_drained(address),
         abroad: (!purpose.stays_home() || home::taken_over_by(builder).is_some()) && home::is_abroad(builder, address),
@@ -319,7 +350,10 @@ fn fitness(
     purpose: Purpose,
     address: Address,
     member: &Member,
-) -> Result<Arc<Facts>, Unfit> {
+) -> Result<(Arc<Facts>, Grade), Unfit> {
+    if purpose == Purpose::Override {
+        return reachable_member(builder, address).map(|facts| (facts, Grade::Unproven));
+    }
     if let Some(why) = &member.quarantine {
         return Err(Unfit::Quarantined(why.clone()));
     }
@@ -350,14 +384,30 @@ fn fitness(
     if let Some(failed) = builder.left_out_candidate(address, &facts.run_id) {
         return Err(Unfit::Failed(failed.why.clone()));
     }
-    let data = check_data(builder, purpose, member, &facts);
-    if data != Err(Unfit::Empty) {
-        data.clone()?;
+    let replica = Replica {
+        address,
+        member,
+        facts: &facts,
+    };
+    let grade = data::judge(builder, purpose, replica);
+    // A planned failover names all reasons at once.
+    if matches!(grade, Ok(_) | Err(Unfit::MissingKeys(_))) {
+        leading::check(builder, purpose, address, &facts)?;
     }
-    absence::check(builder, purpose, address, member, &facts)?;
-    // Of an empty replica this may say how many keys it lacks.
-    leading::check(builder, purpose, address, &facts)?;
-    data.map(|()| facts)
+    Ok((facts.clone(), grade?))
+}
+
+/// Checks only that a member can be ordered, and is this group's to order.
+fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<Facts>, Unfit> {
+    let (facts, facts_at) = check_replies(builder, address)?;
+    check_age(builder, Purpose::Override, facts_at)?;
+    if let Some(why) = claimed_elsewhere(builder.group, builder.scene.elsewhere, address, &facts) {
+        return Err(Unfit::Quarantined(why));
+    }
+    if same_process::is_primary_itself(builder.group, &facts.run_id) {
+        return Err(Unfit::IsPrimary);
+    }
+    if facts.loading { Err(Unfit::Loading) } else { Ok(facts) }
 }
 
 /// Whether a replica has a copy of the group's data that is as good as that of a candidate.
@@ -369,12 +419,9 @@ fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> boo
     let is_ours = || evidence(builder.group, builder.scene.elsewhere, address, member, &facts).is_none();
     let is_another = !same_process::is_primary_itself(builder.group, &facts.run_id);
     let is_there = member.quarantine.is_none() && !facts.is_detached() && !facts.loading && is_another;
-    is_there
-        && is_known
-        && is_ours()
-        && check_data(builder, Purpose::Planned, member, &facts).is_ok()
-        && absence::check(builder, Purpose::Planned, address, member, &facts).is_ok()
-        && leading::missing(builder, address, &facts).is_none()
+    let facts = &facts;
+    let replica = Replica { address, member, facts };
+    is_there && is_known && is_ours() && data::judge(builder, Purpose::Planned, replica).is_ok()
 }
 
 /// Checks that the replica is Up and replied to this node recently.
@@ -408,68 +455,15 @@ fn check_age(builder: &PlanBuilder<'_>, purpose: Purpose, facts_at: Instant) -> 
     let age = builder.now.since(facts_at);
     let good = match purpose {
         Purpose::Outage | Purpose::Forced => age <= INFO_AGE_MS_OUTAGE,
-        Purpose::Standby | Purpose::Planned | Purpose::Coordinated | Purpose::Twin | Purpose::OldData => {
-            age <= INFO_AGE_MS_PEACE
-        }
+        Purpose::Standby
+        | Purpose::Planned
+        | Purpose::Coordinated
+        | Purpose::Twin
+        | Purpose::OldData
+        | Purpose::Override => age <= INFO_AGE_MS_PEACE,
         Purpose::Emptied { since } | Purpose::Returned { since } => facts_at >= since,
     };
     if good { Ok(()) } else { Err(Unfit::InfoTooOld) }
-}
-
-/// *Proven data*: checks that the replica has the data of the group.
-fn check_data(builder: &PlanBuilder<'_>, purpose: Purpose, member: &Member, facts: &Facts) -> Result<(), Unfit> {
-    match purpose {
-        Purpose::Returned { .. } if old_snapshot::has_more(builder, member, facts) => return Ok(()),
-        Purpose::Returned { .. } => return Err(Unfit::NothingMore),
-        Purpose::Emptied { .. } if still_has_data(builder, member, facts) => return Ok(()),
-        _ => {}
-    }
-    if facts.sync_in_progress {
-        return Err(Unfit::Resyncing);
-    }
-    // Its promotion would be aborted for the same reason.
-    if !member.synced || copied_other_data(builder.group, Some(member), facts) {
-        return Err(Unfit::NeverInSync);
-    }
-    if !matches!(purpose, Purpose::Emptied { .. }) && absence::followed_to_the_end(builder, facts) {
-        return Ok(());
-    }
-    if offset(facts) <= OFFSET_WITHOUT_DATA && !has_all_written(builder, facts) && !has_old_copy(member, facts) {
-        return Err(Unfit::NothingReceived);
-    }
-    let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
-    if facts.keys == 0 && group_has_keys && !empty_replica::deleted_by_clients(builder, member, facts) {
-        return Err(Unfit::Empty);
-    }
-    Ok(())
-}
-
-/// Whether the replica has all data of a primary that has written nothing since the copy.
-fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
-    let stream = empty_replica::primary_on_same_stream(builder, facts).map(|primary| primary.primary_offset);
-    stream.is_some_and(|written| written <= offset(facts))
-}
-
-/// Whether the replica still has its recorded data, but no offset: it loaded its append-only file, or lost its primary
-/// before the first byte of a new copy, for which Redis before 7.0 resets the offset.
-fn has_old_copy(member: &Member, facts: &Facts) -> bool {
-    let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
-    facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)
-}
-
-/// Whether the replica of an emptied primary still has its data. Until the empty copy is loaded it keeps data and
-/// lineage, though it reports no offset. A promotion stops the copy.
-pub(in crate::core::failover_planner) fn still_has_data(
-    builder: &PlanBuilder<'_>,
-    member: &Member,
-    facts: &Facts,
-) -> bool {
-    let its = facts.lineage.as_ref();
-    // Its id may be its own: after a start with an append-only file, or with a snapshot that it saved while it was promoted by hand. Only
-    // the record shows then that its data is the group's.
-    let is_own = same_replid(its, member.lineage.as_ref()) || restarted_with_its_data(builder, member, facts);
-    let is_kept = related(its, group_lineage(builder.group)) || is_own;
-    member.synced && is_kept && facts.keys > 0
 }
 
 #[cfg(test)]

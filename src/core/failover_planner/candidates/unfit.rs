@@ -4,14 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::core::failover_planner::candidates::hindrance::{Hindrance, TooLittleMemory};
-use crate::core::failover_planner::candidates::missing_keys::MissingKeys;
-use crate::core::model::{Address, Sighting};
+use crate::core::failover_planner::data::missing_keys::MissingKeys;
+use crate::core::model::{Address, Quarantine, Sighting, Timestamp};
 
 /// Why a replica cannot be promoted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unfit {
     /// It belongs to another group, or its identity is unknown.
-    Quarantined(Arc<str>),
+    Quarantined(Quarantine),
     /// It was a candidate and failed.
     Failed(Arc<str>),
     /// Not probed yet.
@@ -52,6 +52,14 @@ pub enum Unfit {
     CutOffTooLong,
     /// Its process was restarted, and has not been in sync since.
     OldCopy,
+    /// It persists nothing, and has loaded the outdated file of its last full sync.
+    Leftover,
+    /// It is promoted at `until`, unless `on` returns with more data. `None`: only by an operator.
+    Waiting {
+        on: Address,
+        until: Option<Timestamp>,
+        why: Arc<Unfit>,
+    },
     /// It is a replica, and not connected to the primary, which lives.
     NotConnected,
     /// It is a master beside the primary.
@@ -103,6 +111,7 @@ impl fmt::Display for Unfit {
             Self::Failed(why) => return write!(f, "failed as a candidate: {why}"),
             Self::TooOld(why) => return f.write_str(why),
             Self::MissingKeys(missing) => return write!(f, accepted!("{}"), missing),
+            Self::Waiting { on, why, .. } => return write!(f, "{why}; waiting for {on}, which may have more"),
             Self::TooLittleMemory(why) => return why.fmt(f),
             Self::Hindered(why) => return why.fmt(f),
             Self::LeavesBehind { other, why } => {
@@ -137,6 +146,7 @@ impl fmt::Display for Unfit {
             Self::Empty => "empty while the group has keys",
             Self::CutOffTooLong => accepted!("cut off from the primary for too long: its data is old"),
             Self::OldCopy => accepted!("restarted and not in sync since: its data may be old"),
+            Self::Leftover => "persists nothing, and has loaded the outdated file of its last full sync",
             Self::NotConnected => "not connected to the primary",
             Self::NothingMore => "has no more than the primary",
             Self::Astray => "a master itself: it receives nothing from the primary",

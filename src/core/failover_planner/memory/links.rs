@@ -2,8 +2,16 @@
 
 use std::sync::Arc;
 
-use super::{LinkFault, LinkMemory, Memory};
+use super::{LinkMemory, Memory};
 use crate::core::model::{Address, Facts, Instant};
+
+/// Why an order connection could not be opened, or broke.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    Refused,
+    /// No reply, a broken connection, or an unreadable reply.
+    Failed,
+}
 
 impl Memory {
     /// Since when writes to the primary are held back by this leader.

@@ -338,5 +338,6 @@ fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
     };
     assert!(recorded(&found).is_none());
     found.lineage.as_mut().unwrap().replid2 = Some("data".into());
+    found.loaded = Loaded::Snapshot(10);
     assert!(recorded(&found).is_some(), "it goes on with the data of the group");
 }

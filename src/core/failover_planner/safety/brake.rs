@@ -1,14 +1,14 @@
-//! *Brake on flapping*: repeated automatic switches of one group wait.
+//! *Brake on flapping*: automatic switches of a group wait after repeated false alarms.
 //!
-//! The first two automatic switches within an hour happen at once; each further one waits, longer every time. SENTINEL
-//! FAILOVER is not held back. Neither is a failover from an emptied primary: waiting would lose the data.
+//! A false alarm is a switch whose former primary came back as the same process. After two within an hour each further switch waits,
+//! longer every time. A process that is known to be gone is replaced at once; so is an emptied primary, and by SENTINEL FAILOVER any.
 
 use crate::core::model::{Age, Group, Switch, Timestamp};
 
 /// Switches older than this do not count.
 const WINDOW_MS: Age = 3_600_000;
-/// Automatic switches within the window that do not wait.
-const FREE_SWITCHES: u32 = 2;
+/// False alarms within the window from which on switches wait.
+const FALSE_ALARMS: u32 = 2;
 /// First wait after the last switch; doubles with each further switch.
 const FIRST_WAIT_MS: Age = 30_000;
 /// The longest wait.
@@ -34,21 +34,37 @@ pub(in crate::core::failover_planner) fn held_ms(group: &Group, wall: Timestamp,
     (held_ms > 0).then_some(held_ms)
 }
 
-/// The last recent switch, and how long the next one waits after it.
+/// The last recent false alarm, and how long the next one waits after it.
 fn wait(group: &Group, wall: Timestamp) -> Option<(&Switch, Age)> {
-    let recent = |switch: &&Switch| switch.automatic && wall.0.saturating_sub(switch.at.0) < WINDOW_MS;
+    let recent = |switch: &&Switch| wall.0.saturating_sub(switch.at.0) < WINDOW_MS && is_false_alarm(group, switch);
     let count = group.switches.iter().filter(recent).count();
     let count = u32::try_from(count).unwrap_or(u32::MAX);
     let last = group.switches.iter().rfind(recent)?;
-    let doublings = count.checked_sub(FREE_SWITCHES)?;
+    let doublings = count.checked_sub(FALSE_ALARMS)?;
     let wait_ms = (FIRST_WAIT_MS << doublings.min(DOUBLINGS_MAX)).min(WAIT_MS_MAX);
     Some((last, wait_ms))
+}
+
+/// Whether the process that an automatic switch replaced has been in sync or the primary since.
+fn is_false_alarm(group: &Group, switch: &Switch) -> bool {
+    let Some(replaced) = switch
+        .from_run_id
+        .as_ref()
+        .filter(|run_id| switch.automatic && run_id.is_drawn())
+    else {
+        return false;
+    };
+    let mut later = group.switches.iter().filter(|later| later.revision > switch.revision);
+    let member = group.members.get(&switch.from);
+    member.is_some_and(|member| member.run_id.as_ref() == Some(replaced) && member.old.is_none())
+        || later.any(|later| later.from_run_id.as_ref() == Some(replaced))
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used, clippy::expect_used)]
 mod tests {
     use super::*;
+    use crate::core::model::RunId;
     use crate::core::model::testing::group;
 
     fn switched(at: &[u64], automatic: bool) -> Group {
@@ -63,7 +79,8 @@ mod tests {
                 at: Timestamp(*at),
                 automatic,
                 fork: None,
-                from_run_id: None,
+                from_run_id: Some(RunId::new("a")),
+                to_run_id: None,
             });
         }
         group
@@ -78,6 +95,15 @@ mod tests {
         assert_eq!(third, Some(Timestamp(base + 10 + FIRST_WAIT_MS)));
         let fourth = held_until(&switched(&[base, base + 10, base + 20], true), Timestamp(base + 30));
         assert_eq!(fourth, Some(Timestamp(base + 20 + 2 * FIRST_WAIT_MS)));
+    }
+
+    #[test]
+    fn processes_that_died_do_not_count() {
+        let mut group = switched(&[1, 2, 3, 4], true);
+        for switch in &mut group.switches {
+            switch.from_run_id = Some(RunId::new(format!("dead{}", switch.epoch)));
+        }
+        assert_eq!(held_until(&group, Timestamp(5)), None);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::core::failover_planner::candidates::selection::{Purpose, select};
 use crate::core::failover_planner::candidates::unfit::Unfit;
+use crate::core::failover_planner::data::waiting::is_gone_with_its_data;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity;
 use crate::core::failover_planner::stages::no_failover;
@@ -63,7 +64,7 @@ pub(in crate::core::failover_planner) fn plan(builder: &mut PlanBuilder<'_>) -> 
         builder.now,
     );
     let Some((candidate, run_id)) = selection.chosen else {
-        let limit = emptied_at.plus(Memory::BACK_WITHIN_MS);
+        let limit = emptied_at.plus(Memory::back_within_ms(builder.group));
         let is_late = builder.now >= limit || !unfit_replica_may_have_data(builder, emptied_at, &selection.unfit);
         // That takes as long as it takes.
         let is_loading = selection.unfit.values().any(|why| *why == Unfit::Loading);
@@ -93,7 +94,7 @@ fn unfit_replica_may_have_data(
 ) -> bool {
     let just_left = |address| {
         let memory = builder.memory;
-        memory.was_lost_with_primary(builder.scene, address, emptied_at)
+        memory.was_lost_with_primary(builder.scene, address, emptied_at) && !is_gone_with_its_data(builder, address)
     };
     unfit.iter().any(|(address, why)| match why {
         Unfit::Resyncing | Unfit::Failed(_) | Unfit::Restarted => {
@@ -167,7 +168,7 @@ mod tests {
             facts.lineage.as_mut().unwrap().replid = "of another stream".into();
         };
         assert!(matches!(planned(1_000, copies), Emptied::Handled));
-        let later = Memory::BACK_WITHIN_MS;
+        let later = Memory::back_within_ms(&group());
         assert!(
             matches!(planned(later, loading), Emptied::Handled),
             "it has much to load"

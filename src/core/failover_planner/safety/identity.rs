@@ -4,14 +4,13 @@
 //! unknown one, that appears at the address of a member must be reported and never ordered.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::core::model::{
-    Address, Facts, Group, GroupId, GroupName, Identity, Lineage, Member, Naming, RedisCluster, Revision, Role, RunId,
-    Timestamp,
+    Address, Facts, Group, GroupId, GroupName, Identity, Lineage, Member, Naming, Quarantine, RedisCluster, Revision,
+    Role, RunId, Timestamp,
 };
 use crate::core::state::{
-    ChangedValue, Happened, OLD_COPIES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State, Zones,
+    ChangedValue, EVIDENCE_LEVEL, Happened, OLD_COPIES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State, Zones,
 };
 
 /// From this level on, nodes keep which members were promoted by others.
@@ -82,6 +81,10 @@ pub trait Elsewhere {
     }
     /// Whether it is on record which members were promoted by others.
     fn marks_promoted(&self) -> bool {
+        true
+    }
+    /// Whether it is on record which members persist nothing.
+    fn marks_ephemeral(&self) -> bool {
         true
     }
     /// Whether a keeper passes writes on from this address, or did.
@@ -188,6 +191,10 @@ impl Elsewhere for State {
         self.header().level >= PROMOTED_LEVEL
     }
 
+    fn marks_ephemeral(&self) -> bool {
+        self.header().level >= EVIDENCE_LEVEL
+    }
+
     fn is_keeper(&self, address: Address) -> bool {
         let name = address.to_string();
         let is_it =
@@ -222,15 +229,9 @@ pub(in crate::core::failover_planner) fn evidence(
     address: Address,
     member: &Member,
     facts: &Facts,
-) -> Option<Arc<str>> {
-    if facts.cluster_enabled {
-        return Some(format!("it {}", RedisCluster::NO_GROUP).into());
-    }
-    if let Some(other) = elsewhere.address(group.id, address) {
-        return Some(format!("its address belongs to group '{other}'").into());
-    }
-    if let Some(other) = elsewhere.run_id(group.id, &facts.run_id) {
-        return Some(format!("its run id belongs to group '{other}'").into());
+) -> Option<Quarantine> {
+    if let Some(why) = claimed_elsewhere(group, elsewhere, address, facts) {
+        return Some(why);
     }
     if is_unknown_in_strict_group(group, address, member, &facts.run_id) {
         return Some("unknown run id (SENTINEL SET name identity open accepts it)".into());
@@ -247,8 +248,25 @@ pub(in crate::core::failover_planner) fn evidence(
     Some(with_advice(group, address, &why))
 }
 
+/// Why an instance belongs to another group or to a Redis Cluster. Not even an operator's failover takes it from there.
+pub(in crate::core::failover_planner) fn claimed_elsewhere(
+    group: &Group,
+    elsewhere: &dyn Elsewhere,
+    address: Address,
+    facts: &Facts,
+) -> Option<Quarantine> {
+    if facts.cluster_enabled {
+        return Some(format!("it {}", RedisCluster::NO_GROUP).into());
+    }
+    if let Some(other) = elsewhere.address(group.id, address) {
+        return Some(format!("its address belongs to group '{other}'").into());
+    }
+    let other = elsewhere.run_id(group.id, &facts.run_id)?;
+    Some(format!("its run id belongs to group '{other}'").into())
+}
+
 /// A reason against an instance, and what makes it one of the group all the same: it is one as soon as it follows the primary.
-pub(in crate::core::failover_planner) fn with_advice(group: &Group, address: Address, why: &str) -> Arc<str> {
+pub(in crate::core::failover_planner) fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
     let (to, port) = (group.primary.ip, group.primary.port);
     let command = format!("redis-cli -h {} -p {} REPLICAOF {to} {port}", address.ip, address.port);
     format!(
@@ -330,7 +348,7 @@ pub(in crate::core::failover_planner) fn was_primary(group: &Group, address: Add
 
 /// The replication ids of the group's data.
 pub(in crate::core::failover_planner) fn group_lineage(group: &Group) -> Option<&Lineage> {
-    group.primary_member().and_then(|member| member.lineage.as_ref())
+    group.primary_lineage()
 }
 
 /// Whether both are known and have the same first replication id now.

@@ -3,12 +3,13 @@
 //!
 //! From Redis 7.0 on a primary that has loaded a snapshot shows how far it goes (`second_repl_offset`). A snapshot without a place
 //! in a history is from before that began, which is when the first replica came; and one that loaded nothing has only what clients
-//! have written since. Before 7.0, and after it has loaded an append-only file, only clearly fewer keys than in a replica that
+//! have written since. Before 7.0, and after it has loaded an append-only file, only clearly fewer lasting keys than in a replica that
 //! was in sync are a sign: a usual restart stays a restart.
 
 use crate::core::defects::{self, Mutation};
-use crate::core::failover_planner::candidates::copy;
-use crate::core::failover_planner::candidates::selection::{Purpose, select, still_has_data};
+use crate::core::failover_planner::candidates::selection::{Purpose, select};
+use crate::core::failover_planner::data::estimate::{self, lasting};
+use crate::core::failover_planner::data::{Replica, freshness, still_has_data, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::emptied_primary::is_emptied;
 use crate::core::failover_planner::safety::identity::{group_lineage, same_replid};
@@ -18,13 +19,6 @@ use crate::core::model::{Address, Age, Facts, FailoverKind, Instant, Lineage, Lo
 
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: Age = 500;
-/// A primary with less than this part of a replica's keys has clearly fewer.
-const CLEARLY_FEWER: (u64, u64) = (3, 4);
-/// In so short a time, less than half of the keys expire.
-const JUST_LOST_MS: Age = 10_000;
-
-/// Until so long after its start, more changes than keys mean that a primary may have begun without any. Later they mean nothing.
-const JUST_STARTED_S: u64 = 10;
 
 /// A primary that may have less than its replicas: it is another process than on record, or was promoted with an old copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,10 +50,12 @@ impl Beginning {
             .lineage
             .as_ref()
             .is_some_and(|lineage| lineage.replid2.is_some());
-        match primary.loaded {
-            Loaded::Snapshot(0) if !has_place => Self::Empty,
-            Loaded::AtLeast(0) if primary.uptime_s <= JUST_STARTED_S => Self::MaybeEmpty,
-            _ => Self::WithData,
+        if primary.loaded_nothing() && !has_place {
+            Self::Empty
+        } else if estimate::may_have_started_empty(primary) {
+            Self::MaybeEmpty
+        } else {
+            Self::WithData
         }
     }
 }
@@ -152,7 +148,7 @@ pub(in crate::core::failover_planner) fn is_undecided(builder: &mut PlanBuilder<
     if replicas.any(|(address, member)| is_back(builder, *address, member)) {
         return true;
     }
-    let limit = since.plus(Memory::BACK_WITHIN_MS);
+    let limit = since.plus(Memory::back_within_ms(group));
     let mut replicas = group.replicas().filter(is_ours);
     let waits = builder.now < limit && replicas.any(|(address, member)| may_return(builder, *address, member, since));
     if waits {
@@ -185,17 +181,29 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
     }
     // A node that was just started does not know what the replica had.
     let may_have_more = seen.facts.is_none() || had_more(builder, address, member);
-    may_have_more && builder.memory.was_lost_with_primary(builder.scene, address, since)
+    may_have_more
+        && !waiting::is_gone_with_its_data(builder, address)
+        && builder.memory.was_lost_with_primary(builder.scene, address, since)
 }
 
 /// Whether a replica had more by its last INFO.
 fn had_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
     let facts = builder.facts(address);
-    facts.is_some_and(|(facts, _)| has_more(builder, member, &facts))
+    facts.is_some_and(|(facts, _)| {
+        has_more(
+            builder,
+            Replica {
+                address,
+                member,
+                facts: &facts,
+            },
+        )
+    })
 }
 
 /// Whether a replica has more of the group's history than the restarted primary.
-pub(in crate::core::failover_planner) fn has_more(builder: &PlanBuilder<'_>, member: &Member, replica: &Facts) -> bool {
+pub(in crate::core::failover_planner) fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>) -> bool {
+    let (member, replica) = (rival.member, rival.facts);
     let (Some((primary, _)), Some(returned)) = (builder.facts(builder.group.primary), &builder.memory.returned) else {
         return false;
     };
@@ -207,8 +215,14 @@ pub(in crate::core::failover_planner) fn has_more(builder: &PlanBuilder<'_>, mem
     if replica.keys < primary.keys.saturating_sub(loaded_keys(&primary, returned)) {
         return false;
     }
+    // A primary that serves is not replaced by stale data.
+    let has_served =
+        returned.beginning != Beginning::WithData || returned.end.is_some_and(|end| primary.primary_offset > end);
+    if freshness::is_leftover(builder, rival) || has_served && freshness::lags_too_far(builder, rival) {
+        return false;
+    }
     if returned.beginning == Beginning::Empty {
-        return still_has_data(builder, member, replica);
+        return still_has_data(builder, rival);
     }
     if let Some(end) = returned.end {
         let beyond = position(builder, returned.lineage.as_ref(), replica).saturating_sub(end);
@@ -219,8 +233,8 @@ pub(in crate::core::failover_planner) fn has_more(builder: &PlanBuilder<'_>, mem
     let same_process = member.run_id.as_ref() == Some(&replica.run_id);
     let was_in_sync = member.old.is_none() && same_process;
     let same_data = same_replid(replica.lineage.as_ref(), group_lineage(builder.group));
-    let counts = was_in_sync || returned.beginning == Beginning::MaybeEmpty;
-    counts && same_data && has_clearly_fewer_keys(&primary, replica)
+    let may_be_new = returned.beginning == Beginning::MaybeEmpty;
+    (was_in_sync || may_be_new) && same_data && estimate::has_lost_keys(&primary, replica, may_be_new)
 }
 
 /// Whether a replica was promoted by hand while the primary was away, and has all that the primary has, and keys that were written
@@ -237,11 +251,6 @@ fn was_written_to(
     replica.role == Role::Primary && !member.promoted && lasting(replica) > lasting(primary) && has_all()
 }
 
-/// Keys that do not expire.
-fn lasting(facts: &Facts) -> u64 {
-    facts.keys.saturating_sub(facts.volatile_keys)
-}
-
 /// Whether a replica copies one that was promoted in another region, which has more itself.
 fn follows_promoted(builder: &PlanBuilder<'_>, replica: &Facts) -> bool {
     let source = builder.group.followed_replica(replica);
@@ -256,13 +265,6 @@ fn loaded_keys(primary: &Facts, returned: &Returned) -> u64 {
         (_, Loaded::Snapshot(keys)) => keys,
         _ => primary.keys,
     }
-}
-
-fn has_clearly_fewer_keys(primary: &Facts, replica: &Facts) -> bool {
-    let (few, many) = CLEARLY_FEWER;
-    // Those that expire may be gone, but not all at once.
-    let just_lost = replica.primary_link_down_ms.is_some_and(|ms| ms <= JUST_LOST_MS);
-    lasting(primary) * many < lasting(replica) * few || just_lost && primary.keys * 2 < replica.keys
 }
 
 /// The last byte of the history that the primary had when it was started or promoted.
@@ -283,7 +285,7 @@ fn position(builder: &PlanBuilder<'_>, primary: Option<&Lineage>, replica: &Fact
     };
     let is_newest = same_replid(replica.lineage.as_ref(), group_lineage(builder.group));
     if is_newest || Some(&its.replid) == before.replid2.as_ref() {
-        copy::amount(replica)
+        replica.data_offset()
     } else if its.replid2.is_some() && its.replid2 == before.replid2 && its.replid != before.replid {
         // It was restarted as a master itself.
         replica.second_offset.saturating_sub(1)

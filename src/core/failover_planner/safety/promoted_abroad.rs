@@ -2,11 +2,9 @@
 //! taken that region over and is out of sight now. What it has accepted since is nowhere else, so no node takes it back by itself.
 
 use crate::core::failover_planner::Elsewhere;
+use crate::core::failover_planner::data::estimate::LONG_AGO_MS;
 use crate::core::failover_planner::safety::identity::group_lineage;
-use crate::core::model::{Address, Age, Facts, Group, Lineage, Member, OldCopy, Role, Timestamp};
-
-/// An order of a failover that was given up, which makes an instance a primary, takes effect within this time, or never.
-const GIVEN_UP_MS: Age = 10 * 60_000;
+use crate::core::model::{Address, Facts, Group, Lineage, Member, OldCopy, Role, Timestamp};
 
 /// Whether this master was promoted in another region than that of the primary, and not as the candidate of a failover of this
 /// cluster. That is on record, because the primary and the instance itself may be restarted since, and have other replication ids.
@@ -18,7 +16,7 @@ pub fn is_promoted_abroad(
     now: Timestamp,
 ) -> bool {
     let given_up = group.given_up.get(&address);
-    let is_own = given_up.is_some_and(|at| now.0.saturating_sub(at.0) < GIVEN_UP_MS);
+    let is_own = given_up.is_some_and(|at| now.0.saturating_sub(at.0) < LONG_AGO_MS);
     let member = group.members.get(&address).filter(|_| facts.role == Role::Primary);
     let member = member.filter(|_| !was_replaced(group, facts));
     elsewhere.are_apart(group.primary, address)

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::model::{Address, Facts, Group, Role, Sighting, Verdict};
-
-use super::identity::related;
+use crate::core::model::{Address, Facts, Fork, Group, Relation, Role, Sighting, Timelines, Verdict};
 
 /// Whether another instance may be sent to copy the primary: it is the recorded process, a master, not loading, and has
 /// not lost data that the other instance has. The caller checks that `primary` is fresh.
@@ -26,7 +24,17 @@ pub(in crate::core::failover_planner) fn has_lost_data(group: &Group, primary: &
     let has_keys = group.primary_member().is_some_and(|member| member.non_empty);
     // Keys that the other instance is loading are not counted yet.
     let others_have = has_keys || copier.is_some_and(|copier| copier.keys > 0 || copier.loading);
-    primary.keys == 0 && others_have && !copier.is_some_and(|copier| has_all_sent_data(primary, copier))
+    let were_deleted = || copier.is_some_and(|copier| has_all_sent_data(group, primary, copier));
+    primary.keys == 0 && others_have && !was_promoted(group, primary) && !were_deleted()
+}
+
+/// Whether this is the process that the last switch promoted. It has lost nothing since, so it is the truth even if it is empty.
+fn was_promoted(group: &Group, primary: &Facts) -> bool {
+    group.switches.last().is_some_and(|last| match &last.to_run_id {
+        Some(promoted) => *promoted == primary.run_id && promoted.is_drawn(),
+        // Recorded by an earlier release.
+        None => last.fork.is_some() && last.fork == Fork::of(primary),
+    })
 }
 
 /// Whether an instance has keys, and the primary has lost all of its own.
@@ -65,9 +73,15 @@ pub(in crate::core::failover_planner) fn would_lose_foreign_data(
 
 /// Whether the primary has all data that the other instance ever received from it. Missing keys were then deleted, not
 /// lost.
-fn has_all_sent_data(primary: &Facts, copier: &Facts) -> bool {
-    let related = related(primary.lineage.as_ref(), copier.lineage.as_ref());
-    related && copier.role == Role::Replica && primary.primary_offset >= copier.replica_offset.max(1)
+fn has_all_sent_data(group: &Group, primary: &Facts, copier: &Facts) -> bool {
+    // What a master has after it left the present timeline of the primary are its own writes.
+    let left = copier.fork_position().filter(|_| copier.role == Role::Primary);
+    let left = left.filter(|fork| primary.lineage.as_ref().is_some_and(|ours| ours.replid == fork.replid));
+    let Some((received, sent)) = left.or_else(|| copier.position()).zip(primary.position()) else {
+        return false;
+    };
+    let relation = Timelines::of(group, [primary, copier]).compare(&received, &sent);
+    sent.offset > 0 && matches!(relation, Relation::Related { own: 0, .. })
 }
 
 #[cfg(test)]
@@ -75,7 +89,7 @@ fn has_all_sent_data(primary: &Facts, copier: &Facts) -> bool {
 mod tests {
     use super::*;
     use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
-    use crate::core::model::{Instant, Lineage};
+    use crate::core::model::{Instant, Lineage, RunId, Switch, Timestamp};
 
     fn may_be_copied(change: impl FnOnce(&mut Facts, &mut Facts)) -> bool {
         let (mut primary, mut copier) = (facts("a", Role::Primary), facts("b", Role::Replica));
@@ -139,6 +153,31 @@ mod tests {
         );
     }
 
+    /// The workers of a queue keep up, and the producer still writes to the primary that hung.
+    #[test]
+    fn a_promoted_process_is_copied_even_if_it_is_empty() {
+        let may_be_copied = |promoted: &str| {
+            let mut group = group();
+            group.switches.push(Switch {
+                revision: 1,
+                from: ADDRESSES[1],
+                from_host: None,
+                to: group.primary,
+                epoch: 1,
+                at: Timestamp(1),
+                automatic: true,
+                fork: None,
+                from_run_id: None,
+                to_run_id: Some(RunId::new(promoted)),
+            });
+            let (mut primary, mut former) = (facts("a", Role::Primary), facts("b", Role::Primary));
+            (primary.keys, former.lineage) = (0, None);
+            is_worth_copying(&group, &primary, Some(&former))
+        };
+        assert!(may_be_copied("a"));
+        assert!(!may_be_copied("before its restart"));
+    }
+
     /// A former primary with writes stayed a master beside a new primary without keys, and `status` did not show it.
     #[test]
     fn an_instance_that_alone_has_keys_is_left_to_an_operator() {
@@ -148,6 +187,7 @@ mod tests {
         let is_left = |primary_keys, role| {
             let mut primary = facts("a", Role::Primary);
             primary.keys = primary_keys;
+            primary.lineage.as_mut().unwrap().replid = "restarted without data".into();
             let seen = [(group.primary, primary), (former, facts("b", role))];
             let seen = seen.map(|(address, facts)| (address, seen_up(facts, Instant(0))));
             has_the_only_keys(&group, &BTreeMap::from(seen), former)

@@ -163,9 +163,12 @@ fn outage(builder: &mut PlanBuilder<'_>) {
     }
     let chosen = selection.chosen.clone().or_else(|| reinstate::demoted_primary(builder));
     if let Some((candidate, run_id)) = chosen {
-        return open(builder, FailoverKind::Automatic, candidate, run_id);
+        return match record_members::accept_as_candidate(builder, candidate).filter(|_| selection.chosen.is_some()) {
+            Some(command) => builder.propose(command),
+            None => open(builder, FailoverKind::Automatic, candidate, run_id),
+        };
     }
-    if let Some(command) = after_restore::plan(builder) {
+    if let Some(command) = after_restore::plan(builder).or_else(|| record_members::record_lost_primary(builder)) {
         return builder.propose(command);
     }
     record_members::plan(builder, record_members::Emptiness::Suspicious);
@@ -176,6 +179,9 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         return;
     }
     wake_for_failed_candidates(builder);
+    if let Some((_, Some(until))) = selection.wait() {
+        builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.scene.times.log.0)));
+    }
     // Committed before a hand-over: only then the other nodes report the replicas that they would promote.
     announce_outage(builder, &selection);
     if builder.proposes() {
@@ -223,6 +229,9 @@ pub(in crate::core::failover_planner) fn open(
 
 /// How much longer the brake on flapping holds an automatic failover back.
 fn held_ms(builder: &PlanBuilder<'_>) -> Option<Age> {
+    if builder.scene.primary_is_gone() {
+        return None;
+    }
     let known_at = if defects::is_on(Mutation::BrakeOfLeader) {
         builder.memory.took_over_at
     } else {

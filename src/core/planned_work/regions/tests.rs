@@ -237,10 +237,10 @@ fn a_takeover_says_first_what_would_not_fit_into_the_other_region() {
         });
     }
     let plan = fleet.take_over();
-    assert_eq!((plan.groups, plan.stays.len(), plan.hindered.len()), (1, 1, 1));
+    assert_eq!((plan.groups, plan.stays.len(), plan.hindered.len()), (2, 0, 2));
     let lines = plan.summary().join("\n");
     assert!(
-        lines.contains("! orders-1: 10.2.0.1:6379 would drop some of its 1 key as the primary"),
+        lines.contains("! orders-1: 10.2.0.1:6379 has a maxmemory of 6.0 MiB"),
         "{lines}"
     );
     assert!(

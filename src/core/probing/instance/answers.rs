@@ -5,10 +5,12 @@ use std::sync::Arc;
 use super::{Action, Finding, InstanceProbe, Turn};
 use crate::core::detection::{PingAnswer, explained, parse_info, refuses_this_node, says_full, watchers};
 use crate::core::foreign_sentinels::Hello;
-use crate::core::model::{Address, Facts, Mode, Role};
-use crate::core::probing::connection::{Request, Slot};
+use crate::core::model::{Address, Age, Aof, Facts, Mode, Role};
+use crate::core::probing::connection::{Open, Request, Slot};
 use crate::core::probing::sighting_builder::seen_events;
 use crate::core::resp::Reply;
+
+const SAVE_POINTS_EVERY_MS: Age = 60_000;
 
 impl InstanceProbe {
     pub(super) fn answered(&mut self, slot: Slot, request: Request, answer: &Reply, turn: &mut Turn<'_>) {
@@ -22,8 +24,12 @@ impl InstanceProbe {
         self.note_answer(slot, request, turn.now);
         match request {
             Request::Ping => self.take_ping(slot, answer, turn),
-            Request::Info => self.take_info(answer, turn),
+            Request::Info => {
+                self.take_info(answer, turn);
+                self.ask_save_points(slot, turn);
+            }
             Request::Sentinels | Request::SentinelList => self.take_sentinels(slot, answer, turn),
+            Request::SavePoints => self.sighting.save_points(has_save_points(answer)),
             Request::Name | Request::ScriptKill => {}
         }
     }
@@ -79,6 +85,20 @@ impl InstanceProbe {
         turn.actions.extend(events.map(Action::Announce));
     }
 
+    /// Requests the save points once per connection. An instance without any is asked again: a failover does not wait for it, which
+    /// would lose data if an operator has turned snapshots on since.
+    fn ask_save_points(&mut self, slot: Slot, turn: &mut Turn<'_>) {
+        let has_aof = self.sighting.facts().is_none_or(|facts| facts.aof != Aof::Off);
+        let (is_ephemeral, now) = (self.sighting.is_ephemeral(), turn.now);
+        let is_due = |open: &mut Open| {
+            let asked_at = open.save_points_asked_at;
+            asked_at.is_none_or(|at| is_ephemeral && now.since(at) >= SAVE_POINTS_EVERY_MS)
+        };
+        if !has_aof && self.connection(slot).open().is_some_and(is_due) {
+            self.send(slot, Request::SavePoints, turn);
+        }
+    }
+
     /// Logs that INFO cannot be used. Of such a primary no replica is ever known that could replace it: the operator
     /// must see that before it dies.
     fn miss_info(&mut self, error: &str, turn: &mut Turn<'_>) {
@@ -112,6 +132,17 @@ impl InstanceProbe {
             }
             _ => {}
         }
+    }
+}
+
+/// The reply to `CONFIG GET save`; `None` if the command is refused, or the server has no such setting.
+fn has_save_points(answer: &Reply) -> Option<bool> {
+    match answer {
+        Reply::Array(items) => match items.as_slice() {
+            [_, Reply::Bulk(points)] => Some(!points.is_empty()),
+            _ => None,
+        },
+        _ => None,
     }
 }
 

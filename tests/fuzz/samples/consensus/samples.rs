@@ -65,6 +65,7 @@ pub(super) fn used() -> &'static (State, Vec<LogEntry>) {
             reads: None,
             old: None,
             promoted: false,
+            ephemeral: false,
         };
         let group = GroupId(1);
         let (candidate, epoch) = (address(2), 1);

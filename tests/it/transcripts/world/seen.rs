@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cfgserver::core::foreign_sentinels::Foreigners;
 use cfgserver::core::model::{
-    Address, Copied, Event, EventKind, Facts, GroupId, InstanceRef, Instant, LinkState, Loaded, MemorySizes,
+    Address, Aof, Copied, Event, EventKind, Facts, GroupId, InstanceRef, Instant, LinkState, Loaded, MemorySizes,
     RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
 };
 use cfgserver::core::proxies::SeenProxy;
@@ -71,6 +71,8 @@ impl TranscriptNode {
             keys: 3,
             volatile_keys: 0,
             loaded: Loaded::Unknown,
+            aof: Aof::Off,
+            evicted_keys: 0,
             clients: 1,
             uptime_s: 60,
             memory: MemorySizes::default(),

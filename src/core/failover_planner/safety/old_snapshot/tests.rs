@@ -27,7 +27,11 @@ fn more(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
     };
     let mut memory = Memory::new(NOW);
     memory.observe(&scene, NOW);
-    has_more(&PlanBuilder::new(&scene, &memory, NOW), &known, &replica)
+    let (address, member, facts) = (ADDRESSES[1], &known, &replica);
+    has_more(
+        &PlanBuilder::new(&scene, &memory, NOW),
+        Replica { address, member, facts },
+    )
 }
 
 /// A new leader saw the replicas as down for a moment, and put the primary on record in that moment.
@@ -70,7 +74,7 @@ fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
         "it has copied the primary already"
     );
     assert!(
-        more(|_, replica, _| replica.replica_offset = copy::OFFSET_WITHOUT_PLACE),
+        more(|_, replica, _| replica.replica_offset = Facts::NO_OFFSET),
         "a new copy has begun, and the old one is still there"
     );
     assert!(
@@ -118,7 +122,7 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
     let from_log = |_: &mut Facts, replica: &mut Facts| {
         replica.lineage.as_mut().unwrap().replid = "drawn at its start".into();
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
-        replica.replica_offset = copy::OFFSET_WITHOUT_PLACE;
+        replica.replica_offset = Facts::NO_OFFSET;
     };
     assert!(restarted(Loaded::Snapshot(0), from_log), "it has an append-only file");
     assert!(
@@ -205,7 +209,7 @@ fn without_an_offset_only_clearly_fewer_keys_count() {
         (replica.volatile_keys, replica.primary_link_down_ms) = (90, Some(60_000));
     };
     assert!(!fewer(10, volatile), "they may have expired");
-    assert!(fewer(10, |replica, _| replica.volatile_keys = 90), "not so soon");
+    assert!(!fewer(10, |replica, _| replica.volatile_keys = 90), "also within seconds");
     assert!(!fewer(10, |_, known| known.old = Some(OldCopy::Restarted)));
     assert!(
         !fewer(10, |replica, _| replica.run_id =

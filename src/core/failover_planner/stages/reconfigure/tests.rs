@@ -245,7 +245,7 @@ fn a_replica_that_is_being_taken_away_from_its_bridge_keeps_its_slot() {
     assert_eq!(step(true), ReconfStep::InProgress);
 }
 
-/// The new primary has evicted all keys, and a client has written to the old one after its restart.
+/// The new primary is back without its data, and a client has written to the old one after its restart.
 #[test]
 fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
     let mut group = group();
@@ -253,10 +253,9 @@ fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
     group.members.insert(former, member("b"));
     let step = |primary_keys, waited| {
         let seen = |run_id, keys| {
-            let facts = Facts {
-                keys,
-                ..facts(run_id, Role::Primary)
-            };
+            let mut facts = facts(run_id, Role::Primary);
+            facts.keys = keys;
+            facts.lineage.as_mut().unwrap().replid = run_id.into();
             crate::core::model::testing::seen_up(facts, NOW.plus(waited))
         };
         let sightings = BTreeMap::from([(primary, seen("a", primary_keys)), (former, seen("b", 1))]);

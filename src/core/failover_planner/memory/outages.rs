@@ -1,37 +1,23 @@
-//! When the primary was lost, and what its replicas had then. One that is restarted later and still has that lacks nothing.
+//! When the primary and the other members were lost, and when they came back.
 
 use super::Memory;
 use crate::core::failover_planner::Scene;
-use crate::core::model::{Address, Age, Instant, Verdict};
-
-/// Instances of one rack lose power, or are judged down, within this time.
-const TOGETHER_MS: Age = 30_000;
+use crate::core::failover_planner::data::estimate::TOGETHER_MS;
+use crate::core::model::{Address, Age, Group, GroupConfig, Instant, Verdict};
 
 impl Memory {
-    /// After a power cut, hosts need so much longer than others to start. From then on a replica that is away is given up, and the
-    /// primary that is back is settled on.
-    pub(in crate::core::failover_planner) const BACK_WITHIN_MS: Age = 120_000;
+    /// How long a replica that is away may still replace a primary that is back with less. The primary serves meanwhile, but gets no
+    /// new replicas, so this wait always ends.
+    pub(in crate::core::failover_planner) fn back_within_ms(group: &Group) -> Age {
+        let wait_ms = group.config.accept_loss_after_ms;
+        wait_ms.unwrap_or(GroupConfig::ACCEPT_LOSS_AFTER_MS)
+    }
 
-    pub(super) fn observe_survivors(&mut self, scene: &Scene<'_>) {
-        let group = scene.group;
-        let verdict = scene.sightings.get(&group.primary).map(|seen| seen.verdict);
-        let Some(Verdict::Down { since }) = verdict else {
-            if self.returned.is_none() && self.emptied_at.is_none() {
-                self.lost_at = None;
-            }
-            return self.survivors.clear();
-        };
-        self.lost_at = Some(since);
-        for (address, member) in group.replicas() {
-            let seen = scene.sightings.get(address);
-            let Some((facts, at)) = seen.and_then(|seen| seen.facts.as_ref().zip(seen.facts_at)) else {
-                continue;
-            };
-            // While it is connected, the primary lives for it and goes on writing.
-            let has_lost_it = at >= since && !facts.primary_link_up;
-            if has_lost_it && member.run_id.as_ref() == Some(&facts.run_id) {
-                self.survivors.insert(*address, facts.clone());
-            }
+    pub(super) fn observe_loss(&mut self, scene: &Scene<'_>) {
+        match scene.sightings.get(&scene.group.primary).map(|seen| seen.verdict) {
+            Some(Verdict::Down { since }) => self.lost_at = Some(since),
+            _ if self.returned.is_none() && self.emptied_at.is_none() => self.lost_at = None,
+            _ => {}
         }
     }
 

@@ -3,22 +3,10 @@
 
 use std::sync::Arc;
 
+use crate::core::failover_planner::data::estimate::MOMENT_MS;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{group_lineage, related, same_replid};
-use crate::core::model::{Address, Age, Facts, Member, Role};
-
-/// INFO that shows that no member has keys is at most this old.
-const FRESH_MS: Age = 5_000;
-/// The offset of a replica that never received data: 0, or 1 from Redis 4 on.
-pub(in crate::core::failover_planner) const OFFSET_WITHOUT_DATA: u64 = 1;
-
-/// The replication offset of an instance in its role.
-pub(in crate::core::failover_planner) fn offset(facts: &Facts) -> u64 {
-    match facts.role {
-        Role::Primary => facts.primary_offset,
-        Role::Replica => facts.replica_offset,
-    }
-}
+use crate::core::model::{Address, Facts, Member, Role};
 
 /// Whether the replica is empty because clients deleted the keys, not because it lost them.
 pub(in crate::core::failover_planner) fn deleted_by_clients(
@@ -26,14 +14,14 @@ pub(in crate::core::failover_planner) fn deleted_by_clients(
     member: &Member,
     facts: &Facts,
 ) -> bool {
-    let received = offset(facts) > OFFSET_WITHOUT_DATA && !facts.is_copying();
+    let received = facts.offset() > Facts::NO_OFFSET && !facts.is_copying();
     if facts.keys > 0 || !received {
         return false;
     }
     let deleted = match primary_on_same_stream(builder, facts) {
         // The replica must be past the offset at which the primary was last seen with keys.
-        Some(primary) if primary.keys > 0 => offset(facts) > primary.primary_offset,
-        Some(primary) => offset(facts) >= primary.primary_offset,
+        Some(primary) if primary.keys > 0 => facts.offset() > primary.primary_offset,
+        Some(primary) => facts.offset() >= primary.primary_offset,
         None => had_keys_of_stream(builder, member, facts),
     };
     deleted && !another_replica_has_newer_keys(builder, facts)
@@ -48,7 +36,7 @@ fn another_replica_has_newer_keys(builder: &PlanBuilder<'_>, facts: &Facts) -> b
                 (Some(one), Some(other)) => one.replid == other.replid,
                 _ => other.primary == facts.primary,
             };
-            same_stream && other.keys > 0 && offset(&other) > offset(facts)
+            same_stream && other.keys > 0 && other.offset() > facts.offset()
         })
     };
     builder.group.replicas().any(newer)
@@ -98,7 +86,7 @@ pub(in crate::core::failover_planner) fn no_member_has_keys(builder: &PlanBuilde
     builder.group.members.iter().filter(ours).all(|(address, _)| {
         let facts = builder.facts(*address).filter(|_| builder.is_connected(*address));
         facts.is_some_and(|(facts, at)| {
-            let fresh = at >= builder.memory.took_over_at && builder.now.since(at) <= FRESH_MS;
+            let fresh = at >= builder.memory.took_over_at && builder.now.since(at) <= MOMENT_MS;
             let unknown = facts
                 .primary
                 .filter(|followed| !builder.group.members.contains_key(followed));

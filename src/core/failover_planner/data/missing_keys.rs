@@ -2,25 +2,21 @@
 //! (`replica-ignore-maxmemory no`), or somebody deleted them there. Its link is up, and its offset is that of the primary.
 //!
 //! INFO of two instances is never from the same moment. So their keys are compared at the same place of the stream, and what may
-//! have been written or deleted between two places counts in favour of the replica.
+//! have been written or deleted between two places counts in favour of the replica. Where too much is written for that, only a
+//! rising `evicted_keys` shows it: the number of keys of a queue swings at any rate.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::core::model::{Address, Facts, Group, KeyCount, Sighting};
+use crate::core::failover_planner::data::estimate::{self, TOGETHER_MS};
+use crate::core::model::{Address, Age, Facts, Group, KeyCount, Sighting};
 use crate::core::text::count;
 
-/// A primary keeps expired keys until it notices them, and a replica that was restarted as a master does not load them. That is a
-/// quarter of all keys that expire at most (`active-expire-effort`).
-const EXPIRED_PART: u64 = 4;
-/// What else may differ: a hundredth of the keys.
-const SMALL_PART: u64 = 100;
 /// The shortest part of a command in the stream that writes one key: `$1 k $0` of an MSET.
 const KEY_BYTES: u64 = 12;
-/// A PING, which primaries send every ten seconds, and how many of them show that nothing else was sent: no command that deletes all keys
-/// is a multiple of it.
+/// A PING, and how often a primary sends one by default. No command that deletes all keys is a multiple of it.
 const PING_BYTES: u64 = 14;
-const PINGS_MAX: u64 = 6;
+const PING_EVERY_MS: Age = 10_000;
 
 /// A replica has fewer keys than its primary had at the same place of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +40,7 @@ impl MissingKeys {
     /// Compares a replica with what its primary had at the same place or later.
     pub(in crate::core::failover_planner) fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
         let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
-        let may_differ = wanted.volatile_keys / EXPIRED_PART + wanted.keys / SMALL_PART + written_later;
+        let may_differ = estimate::tolerated_gap(wanted) + written_later;
         (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self {
             has: has.keys,
             of: wanted.keys,
@@ -81,47 +77,30 @@ pub fn missing_keys(
     }
 }
 
-/// The newest place of a replica decides that can be compared.
+/// Compares the counts of a replica, `own` and then `now`, with those of its primary.
 fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<MissingKeys> {
-    let mut few_before = None;
+    let as_of = |wanted: &KeyCount| {
+        let offset = wanted.offset;
+        MissingKeys::between(KeyCount { offset, ..now }, *wanted)
+    };
+    // The newest place that can be compared decides.
     let earlier = own.iter().filter(|place| place.offset < now.offset).rev();
-    for has in std::iter::once(&now).chain(earlier) {
-        let before = wanted.iter().rfind(|place| place.offset <= has.offset);
-        let Some(next) = wanted.iter().find(|place| place.offset >= has.offset) else {
-            // The primary was lost. If it has sent nothing but PINGs, the replica has the keys of that place.
-            match before.filter(|before| is_silence(has.offset - before.offset)) {
-                Some(before) => return MissingKeys::between(*has, *before),
-                None => continue,
-            }
-        };
-        if let Some(found) = MissingKeys::between(*has, *next) {
-            // A new copy may have replaced what it had there.
-            let same_place = KeyCount {
-                offset: next.offset,
-                ..now
-            };
-            return MissingKeys::between(same_place, *next).and(Some(found));
+    let by_offset = std::iter::once(&now).chain(earlier).find_map(|has| {
+        let last = wanted.last()?;
+        match wanted.iter().find(|place| place.offset >= has.offset) {
+            // A full sync may have replaced what it had there.
+            Some(next) => Some(as_of(next).and(MissingKeys::between(*has, *next))),
+            None => is_only_pings(has.offset - last.offset, TOGETHER_MS).then(|| MissingKeys::between(*has, *last)),
         }
-        // Much is written between two looks at a busy primary. Clients may delete all keys and write them again: that is over at the
-        // next look.
-        let is_few = before.is_some_and(|before| has.keys < before.keys.min(next.keys) / 4 * 3);
-        if !is_few {
-            return None;
-        }
-        if few_before.is_some_and(|offset| offset != next.offset) {
-            return Some(MissingKeys {
-                has: now.keys,
-                of: next.keys,
-            });
-        }
-        few_before = Some(next.offset);
-    }
-    None
+    });
+    let is_evicting = own.first().is_some_and(|first| first.evicted_keys < now.evicted_keys);
+    let fewest = wanted.iter().min_by_key(|place| place.keys);
+    by_offset.flatten().or_else(|| as_of(fewest.filter(|_| is_evicting)?))
 }
 
-/// Whether a stream has nothing but PINGs in so many bytes.
-fn is_silence(bytes: u64) -> bool {
-    bytes.is_multiple_of(PING_BYTES) && bytes <= PING_BYTES * PINGS_MAX
+/// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.
+pub(super) fn is_only_pings(bytes: u64, ms: Age) -> bool {
+    bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + TOGETHER_MS) / PING_EVERY_MS
 }
 
 #[cfg(test)]
@@ -133,6 +112,7 @@ mod tests {
             offset,
             keys,
             volatile_keys: 0,
+            evicted_keys: 0,
         }
     }
 
@@ -181,21 +161,17 @@ mod tests {
         assert_eq!(missing(&[volatile(7_000)], &[volatile(10_000)]), Some(3_000));
     }
 
-    /// Between two looks the whole cache may have been written anew.
+    /// Between two INFOs a queue may have been drained and filled again.
     #[test]
-    fn of_a_busy_primary_two_looks_are_compared() {
+    fn beside_a_busy_primary_only_evictions_show_missing_keys() {
         let busy = [at(0, 10_000), at(1_000_000, 10_000), at(2_000_000, 10_000)];
-        assert_eq!(
-            missing(&[at(1_500_000, 1_400)], &busy),
-            None,
-            "clients may have deleted all keys for a moment"
-        );
-        assert_eq!(missing(&[at(500_000, 1_500), at(1_500_000, 1_400)], &busy), Some(8_600));
-        assert_eq!(missing(&[at(500_000, 9_000), at(1_500_000, 1_400)], &busy), None);
-        assert_eq!(
-            missing(&[at(1_400_000, 1_500), at(1_500_000, 1_400)], &busy),
-            None,
-            "the same moment"
-        );
+        let earlier = at(500_000, 1_500);
+        assert_eq!(missing(&[earlier, at(1_500_000, 1_400)], &busy), None);
+        let evicting = |keys| KeyCount {
+            evicted_keys: 700,
+            ..at(1_500_000, keys)
+        };
+        assert_eq!(missing(&[earlier, evicting(1_400)], &busy), Some(8_600));
+        assert_eq!(missing(&[earlier, evicting(9_950)], &busy), None);
     }
 }

@@ -1,0 +1,167 @@
+//! *Proven data*: what a member's data is worth, and what each kind of failover accepts.
+//!
+//! | [`Grade`] | primary is up | primary is down | operator accepts old data |
+//! |---|---|---|---|
+//! | `Current` | yes | yes | yes |
+//! | `Recent`, `Incomplete` | no | yes | yes |
+//! | `Uncertain` | no | after the [wait](waiting) | yes |
+//! | `Empty` | no | after the wait, unless the keys still exist somewhere | yes |
+//! | `Stale`, `Unproven` | no | no | yes |
+//!
+//! Run ids, replication ids, offsets and eviction counters are evidence. Every guess and every threshold is in [`estimate`].
+
+pub(super) mod deleted_keys;
+pub(super) mod estimate;
+pub(super) mod freshness;
+pub(super) mod marks;
+pub(super) mod missing_keys;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+pub(super) mod waiting;
+
+use crate::core::failover_planner::plan_builder::PlanBuilder;
+use crate::core::failover_planner::record_members::restarted_with_its_data;
+use crate::core::failover_planner::safety::identity::{copied_other_data, related, same_replid};
+use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::{Purpose, Unfit};
+use crate::core::model::{Address, Facts, Lineage, Member};
+
+/// A member with its newest INFO.
+#[derive(Clone, Copy)]
+pub(super) struct Replica<'a> {
+    pub(super) address: Address,
+    pub(super) member: &'a Member,
+    pub(super) facts: &'a Facts,
+}
+
+/// How good the data of a member is, the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Grade {
+    /// In sync, or was until shortly before the primary was lost.
+    Current,
+    /// The same, but it has restarted or begun a full sync since.
+    Recent,
+    /// It has evicted or lost some of the keys.
+    Incomplete,
+    /// Restarted with data that is not known to be recent.
+    Uncertain,
+    /// Known to lack a long stretch of writes.
+    Stale,
+    /// Without keys, or without most of them.
+    Empty,
+    /// Keys that are not known to be the group's.
+    Unproven,
+}
+
+/// Grades the data of a member, or returns why this kind of failover does not accept it.
+pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Result<Grade, Unfit> {
+    match purpose {
+        Purpose::Returned { .. } if !old_snapshot::has_more(builder, replica) => return Err(Unfit::NothingMore),
+        Purpose::Emptied { .. } if freshness::is_leftover(builder, replica) => return Err(Unfit::Leftover),
+        Purpose::Emptied { .. } if !still_has_data(builder, replica) => check_copy(builder, purpose, replica)?,
+        Purpose::Returned { .. } | Purpose::Emptied { .. } => {}
+        _ => {
+            let Some((grade, why)) = objection(builder, purpose, replica) else {
+                return Ok(Grade::Current);
+            };
+            return match grade {
+                _ if purpose.accepts_old_data() => Ok(grade),
+                _ if purpose.has_primary() => Err(why),
+                Grade::Current | Grade::Recent | Grade::Incomplete => Ok(grade),
+                Grade::Uncertain | Grade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
+                Grade::Stale | Grade::Unproven => Err(why),
+            };
+        }
+    }
+    Ok(missing(builder, replica).map_or(Grade::Current, |_| Grade::Incomplete))
+}
+
+/// The worst objection to the data of a member.
+fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
+    let missing = missing(builder, replica).map(|missing| {
+        let is_most = estimate::is_far_fewer(missing.has, missing.of);
+        let grade = if is_most { Grade::Empty } else { Grade::Incomplete };
+        (grade, Unfit::MissingKeys(missing))
+    });
+    let copy = match check_copy(builder, purpose, replica) {
+        Ok(()) => None,
+        Err(Unfit::Empty) => {
+            let why = freshness::objection(builder, purpose, replica).or(missing);
+            return Some((Grade::Empty, why.map_or(Unfit::Empty, |(_, why)| why)));
+        }
+        Err(why) if replica.facts.keys == 0 || has_former_history(builder, replica) => {
+            return Some((Grade::Empty, why));
+        }
+        // It keeps its data until the copy has arrived, which takes a primary.
+        Err(Unfit::Resyncing) if !builder.takes_orders(builder.group.primary) && is_ours(builder, replica) => {
+            Some((Grade::Recent, Unfit::Resyncing))
+        }
+        Err(why) => return Some((Grade::Unproven, why)),
+    };
+    let age = freshness::objection(builder, purpose, replica);
+    // Of equally bad ones the last is reported. Stale data stays stale, however few keys it has.
+    let badness = |(grade, _): &(Grade, Unfit)| (*grade == Grade::Stale, *grade);
+    [missing, age, copy].into_iter().flatten().max_by_key(badness)
+}
+
+/// Checks that the member has a whole copy of the group's data, of whatever age.
+fn check_copy(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Result<(), Unfit> {
+    let Replica { member, facts, .. } = replica;
+    if facts.sync_in_progress {
+        return Err(Unfit::Resyncing);
+    }
+    if !is_ours(builder, replica) {
+        return Err(Unfit::NeverInSync);
+    }
+    if !matches!(purpose, Purpose::Emptied { .. }) && freshness::followed_to_the_end(builder, facts) {
+        return Ok(());
+    }
+    if facts.offset() <= Facts::NO_OFFSET && !has_all_written(builder, facts) && !has_recorded_copy(member, facts) {
+        return Err(Unfit::NothingReceived);
+    }
+    let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
+    if facts.keys == 0 && group_has_keys && !deleted_keys::deleted_by_clients(builder, member, facts) {
+        return Err(Unfit::Empty);
+    }
+    Ok(())
+}
+
+fn is_ours(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
+    member.synced && !copied_other_data(builder.group, Some(member), facts)
+}
+
+/// Whether an instance that persists nothing has loaded the file of a full sync from before the last switches.
+fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
+    let mut ids = replica.facts.lineage.iter().flat_map(Lineage::ids);
+    waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
+}
+
+/// The keys of the group that a member lacks.
+pub(super) fn missing(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Option<missing_keys::MissingKeys> {
+    missing_keys::missing_keys(builder.group, builder.scene.sightings, replica.address, replica.facts)
+}
+
+/// Whether the replica has all data of a primary that has written nothing since the copy.
+fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+    let primary = deleted_keys::primary_on_same_stream(builder, facts);
+    primary.is_some_and(|primary| primary.primary_offset <= facts.offset())
+}
+
+/// Whether the replica still has its recorded data, but no offset: it loaded its append-only file, or lost its primary
+/// before the first byte of a new copy, for which Redis before 7.0 resets the offset.
+fn has_recorded_copy(member: &Member, facts: &Facts) -> bool {
+    let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
+    facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)
+}
+
+/// Whether the replica of an emptied primary still has its data. Until the empty copy is loaded it keeps data and
+/// lineage, though it reports no offset. A promotion stops the copy.
+pub(super) fn still_has_data(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
+    let its = facts.lineage.as_ref();
+    // Its id may be its own: after a start with an append-only file, or with a snapshot that it saved while it was promoted by hand. Only
+    // the record shows then that its data is the group's.
+    let is_own = same_replid(its, member.lineage.as_ref()) || restarted_with_its_data(builder, member, facts);
+    let is_kept = related(its, builder.group.primary_lineage()) || is_own;
+    member.synced && is_kept && facts.keys > 0
+}
