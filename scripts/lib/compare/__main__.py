@@ -7,6 +7,7 @@ import platform
 import signal
 import sys
 import time
+from pathlib import Path
 
 import emptied
 import measures
@@ -17,6 +18,8 @@ from planes import Cfgserver, Sentinel
 from processes import Redis
 from proxies import KINDS
 from resp import Closed
+from stories import report, runner
+from stories.catalog import STORIES
 
 PAIRED = {"killed": measures.killed, "hung": measures.hung, "planned": measures.planned, "many": measures.many}
 OWN = {"leader_killed": measures.leader_killed, "leader_and_primary": measures.leader_and_primary}
@@ -38,13 +41,21 @@ def arguments():
                         help="measure instead whether data survives when a primary restarts without it")
     parser.add_argument("--case", action="append", default=[], metavar="NAME=VALUE,...",
                         help="with --emptied: use only these values of a setting, and defaults for the others (repeatable)")
+    parser.add_argument("--stories", nargs="*", choices=STORIES, metavar="NAME",
+                        help="run failure stories instead (default: all), and exit with 1 if one ends worse than under Sentinel "
+                             f"without a stated reason. The stories: {', '.join(STORIES)}")
+    parser.add_argument("--jobs", type=int, default=3, metavar="N", help="with --stories: number of concurrent runs (default 3)")
+    parser.add_argument("--baseline", type=baseline, default={}, metavar="FILE",
+                        help="with --stories: take Sentinel's outcomes from the raw numbers of an earlier run")
     parser.add_argument("--redis", metavar="FILE", help="the redis-server to monitor (default: the one in PATH)")
     for kind in KINDS:
         parser.add_argument(f"--{kind.name}", metavar="FILE", help=f"binary of the proxy {kind.name}")
-    parser.add_argument("--binary", default=None, help=argparse.SUPPRESS)
+    parser.add_argument("--binary", metavar="FILE", help="the cfgserver to measure (default: $CFGSERVER_BIN, or an optimised build)")
     given = parser.parse_args()
     if given.proxies and not any(getattr(given, kind.name) for kind in KINDS):
         parser.error("--proxies needs the binary of one: " + " or ".join(f"--{kind.name} FILE" for kind in KINDS))
+    if given.jobs < 1:
+        parser.error("--jobs must be at least 1")
     return given
 
 
@@ -70,7 +81,9 @@ def main():
     signal.alarm(int(given.minutes * 60))
     results, failed = {}, []
     try:
-        if given.emptied:
+        if given.stories is not None:
+            run_stories(given, planes, Path(raw).with_suffix(".logs"), results, failed)
+        elif given.emptied:
             results = emptied.measure(planes, given.runs or 5, failed, cases(given.case))
         elif given.proxies:
             through_proxies(given, planes, results, failed)
@@ -82,7 +95,7 @@ def main():
         with open(raw, "w", encoding="utf-8") as file:
             facts = {"machine": platform.platform(), "cpus": os.cpu_count(), "runs": given.runs, "results": results}
             json.dump(facts, file, indent=1)
-    page = emptied if given.emptied else proxied if given.proxies else table
+    page = report if given.stories is not None else emptied if given.emptied else proxied if given.proxies else table
     text, reached = page.lines(results)
     print()
     print("\n".join(text))
@@ -103,6 +116,26 @@ def cases(given):
         except KeyError as error:
             raise SystemExit(f"--case {text}: {error} is unknown, choose from {emptied.CASES}") from error
     return chosen
+
+
+def run_stories(given: argparse.Namespace, planes: list[runner.PlaneType], logs: Path, results: runner.Results, failed: list[str]) -> None:
+    """Runs the selected stories, and keeps the logs of all processes."""
+    results.update((name, {}) for name in given.stories or STORIES)
+    for name, outcome in given.baseline.items():
+        if name in results:
+            results[name][Sentinel.name] = outcome
+    say(f"logs: {logs}")
+    runs = [(STORIES[name], plane) for name, outcomes in results.items() for plane in planes if plane.name not in outcomes]
+    runner.run_all(runs, given.jobs, logs, results, failed)
+
+
+def baseline(path: str) -> dict[str, dict[str, object]]:
+    """Reads Sentinel's outcome of each story from the raw numbers of an earlier run."""
+    try:
+        results = json.loads(Path(path).read_text(encoding="utf-8"))["results"]
+        return {name: outcomes[Sentinel.name] for name, outcomes in results.items() if Sentinel.name in outcomes}
+    except (OSError, ValueError, KeyError, AttributeError, TypeError) as error:
+        raise argparse.ArgumentTypeError(f"cannot read the results of stories from {path}: {error}") from error
 
 
 def directly(given, planes, results, failed):

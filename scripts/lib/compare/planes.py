@@ -1,6 +1,7 @@
 """The two control planes, cfgserver and Redis Sentinel, with the same interface: three nodes that monitor groups."""
 
 import os
+import subprocess
 import time
 
 from processes import wait_until
@@ -44,6 +45,10 @@ class Plane:
             if process:
                 process.kill()
 
+    def fail_over(self, group_name: str) -> bool:
+        """Requests a switchover; returns whether it was accepted."""
+        return try_call(self.ports[0], "SENTINEL", "FAILOVER", group_name) == "OK"
+
     def healthy(self, port, group):
         """Whether a node sees the whole group as healthy, and knows the other nodes."""
         primary = fields(try_call(port, "SENTINEL", "MASTER", group.name))
@@ -84,6 +89,10 @@ class Sentinel(Plane):
     def remove(self, group):
         for port in self.alive():
             try_call(port, "SENTINEL", "REMOVE", group.name)
+
+    def force_failover(self, group_name: str, _to_port: int) -> bool:
+        """Sentinel has no stronger command than the ordinary one, and chooses the replica itself."""
+        return self.fail_over(group_name)
 
 
 class Cfgserver(Plane):
@@ -127,6 +136,15 @@ class Cfgserver(Plane):
 
     def remove(self, group):
         expect_ok(call(self.alive()[0], "SENTINEL", "REMOVE", group.name, timeout=10))
+
+    def command(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """Runs the command-line tool against these nodes. Its error messages are part of `stdout`."""
+        nodes = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        return subprocess.run([str(self.binary), *words, "--node", nodes], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, text=True, check=False, timeout=60)
+
+    def force_failover(self, group_name: str, to_port: int) -> bool:
+        return self.command("failover", group_name, "--allow-old-data", "--to", f"127.0.0.1:{to_port}", "--yes").returncode == 0
 
     def write_until_accepted(self, group, seconds):
         """Sends a write to each running node in turn until one is acknowledged; returns when."""

@@ -14,7 +14,8 @@ from resp import Closed, call, section, try_call
 CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 # Below the range that the kernel uses for outgoing connections.
-PORT_LOW, PORT_COUNT = 20_000, 10_000
+PORT_LOW, PORT_HIGH = map(int, os.environ.get("CFGSERVER_TEST_PORTS", "20000-29999").split("-"))
+PORT_COUNT = PORT_HIGH - PORT_LOW + 1
 # A port is reserved by listening on it at this loopback address. Other programs that do the same skip the port, and
 # 127.0.0.1 stays free for the server.
 PORT_HOLDER = "127.77.77.77"

@@ -1,0 +1,93 @@
+"""A redis-server with a configuration file, which a story can kill, pause and restart."""
+
+import contextlib
+import os
+import shutil
+import signal
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from processes import Redis, Workspace, wait_until
+from resp import ReplyError, call, section, try_call
+
+NO_PERSISTENCE = ('save ""',)
+RDB = ("save 3600 1",)
+AOF = ('save ""', "appendonly yes")
+
+
+class Instance:
+    """Uses the defaults of Redis except for `config`. With `static_config`, a restart discards CONFIG REWRITE, as in a container."""
+
+    def __init__(self, workspace: Workspace, config: Sequence[str], static_config: bool) -> None:
+        self.workspace = workspace
+        self.port: int = workspace.port()
+        self.config = list(config)
+        self.static_config = static_config
+        self.folder = Path(workspace.folder, f"redis-{self.port}")
+        self.start()
+
+    def start(self) -> None:
+        file = self.folder / "redis.conf"
+        if self.static_config or not file.exists():
+            self.folder.mkdir(exist_ok=True)
+            file.write_text("\n".join([f"port {self.port}", "bind 127.0.0.1", f'dir "{self.folder}"', *self.config, ""]))
+        self.process = self.workspace.start(f"redis-{self.port}", [Redis.program, str(file)])
+        self.paused = False
+        wait_until(f"redis {self.port} replies", 20, lambda: try_call(self.port, "PING") == "PONG")
+
+    def kill(self) -> None:
+        self._signal(signal.SIGKILL)
+        self.process.child.wait()
+
+    def shut_down(self) -> None:
+        """Stops the server gracefully, so that it saves its data."""
+        self.process.signal(signal.SIGTERM)
+        wait_until(f"redis {self.port} exits", 30, lambda: not self.process.running())
+
+    def pause(self) -> None:
+        """Makes the server unreachable: its connections stay open, and nothing replies."""
+        self._signal(signal.SIGSTOP)
+        self.paused = True
+
+    def resume(self) -> None:
+        self._signal(signal.SIGCONT)
+        self.paused = False
+
+    def erase_disk(self) -> None:
+        shutil.rmtree(self.folder)
+
+    def _signal(self, number: int) -> None:
+        """Signals the server and the child process that writes its snapshot."""
+        if self.process.running():
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.process.child.pid, number)
+
+    def is_up(self) -> bool:
+        return self.process.running() and not self.paused
+
+    def call(self, *words: object) -> Any:
+        reply = call(self.port, *words, timeout=10)
+        if isinstance(reply, ReplyError):
+            raise RuntimeError(f"redis {self.port}: {words[0]}: {reply}")
+        return reply
+
+    def fill(self, prefix: str, count: int, value_bytes: int = 10) -> None:
+        """Writes the keys `prefix:0` to `prefix:count-1`."""
+        for start in range(0, count, 100):
+            numbers = range(start, min(start + 100, count))
+            self.call("MSET", *(word for number in numbers for word in (f"{prefix}:{number}", "x" * value_bytes)))
+
+    def delete(self, prefix: str, count: int) -> None:
+        self.call("DEL", *(f"{prefix}:{number}" for number in range(count)))
+
+    def replication(self) -> dict[str, str]:
+        """INFO replication; empty if the server does not reply."""
+        return section(try_call(self.port, "INFO", "replication"))
+
+    def is_primary(self) -> bool:
+        return self.replication().get("role") == "master"
+
+    def replicates_from(self, primary: "Instance") -> bool:
+        info = self.replication()
+        return info.get("master_port") == str(primary.port) and info.get("master_link_status") == "up"
