@@ -2,7 +2,7 @@
 
 A story never branches on the system under test. To accept a worse outcome, give it a `TradeOff` that docs/failover.md supports."""
 
-from stories.deployment import RECOVERY_S, Deployment
+from stories.deployment import Deployment
 from stories.instance import AOF, NO_PERSISTENCE
 from stories.story import STORIES, story
 from stories.verdict import TradeOff
@@ -13,8 +13,6 @@ __all__ = ["STORIES"]
 CACHE = (*NO_PERSISTENCE, *FullCache.CONFIG)
 # Both systems read INFO every ten seconds, so they have seen a change after this time.
 INFO_PERIOD_S = 11
-# How long cfgserver waits by default for an instance that may have newer data.
-DATA_WAIT_S = 120
 
 
 # --- crashes and planned work ---
@@ -128,10 +126,11 @@ def swinging_queue(d: Deployment) -> None:
 
 @story()
 def empty_queue_hang(d: Deployment) -> None:
-    """The primary of an empty queue hangs until it is replaced; the producer keeps its connection."""
+    """The primary hangs with one job left, which its successor finishes; the producer keeps its connection."""
     primary, _ = d.start(workload=EmptyQueue())
+    primary.fill("report", 1)
     primary.pause()
-    d.await_failover(primary)
+    d.await_failover(primary).delete("report", 1)
     d.sleep(2)
     primary.resume()
 
@@ -260,8 +259,7 @@ def leftover_dump_file(d: Deployment) -> None:
     replica.start()
 
 
-@story(TradeOff("The primary persists its data and may have writes that the restarted replica lacks, so cfgserver waits for it.",
-                extra_downtime_s=15))
+@story()
 def reboot_replica_first(d: Deployment) -> None:
     """Both instances reboot with AOF; the replica is back 15 s before the primary."""
     primary, replica = d.start(config=AOF)
@@ -273,8 +271,20 @@ def reboot_replica_first(d: Deployment) -> None:
     primary.start()
 
 
-@story(TradeOff("The primary's AOF may have writes that the replicas lack, so cfgserver waits two minutes for it. "
-                "`cfgserver failover --allow-old-data` ends the wait.", extra_downtime_s=DATA_WAIT_S))
+@story(TradeOff("The primary has writes on disk that the replica is known to lack, so cfgserver does not promote the replica. "
+                "If the primary does not return, an operator runs `cfgserver failover --allow-old-data`.", extra_downtime_s=15))
+def reboot_with_stale_replica(d: Deployment) -> None:
+    """The primary reboots for 15 s; meanwhile its replica returns from an absence of 30 s, with its AOF."""
+    primary, replica = d.start(config=AOF)
+    replica.shut_down()
+    d.sleep(30)
+    primary.shut_down()
+    replica.start()
+    d.sleep(15)
+    primary.start()
+
+
+@story()
 def power_cut_with_aof(d: Deployment) -> None:
     """All instances lose power; only the replicas return, with their AOF."""
     instances = d.start(3, AOF)
@@ -283,7 +293,6 @@ def power_cut_with_aof(d: Deployment) -> None:
     d.sleep(3)
     for replica in instances[1:]:
         replica.start()
-    d.await_recovery(DATA_WAIT_S + RECOVERY_S)
 
 
 @story()

@@ -125,9 +125,9 @@ class Deployment:
         if not self.poll(condition, 30):
             raise TimeoutError(f"not within 30 s: {what}")
 
-    def await_recovery(self, seconds: float = RECOVERY_S) -> Topology:
+    def await_recovery(self) -> Topology:
         """Waits until the group is healthy and stays so."""
-        deadline = time.monotonic() + seconds
+        deadline = time.monotonic() + RECOVERY_S
         healthy_since: float | None = None
         while True:
             topology, now = self.topology(), time.monotonic()
