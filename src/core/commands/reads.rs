@@ -11,7 +11,7 @@ use crate::core::commands::sentinel_read::known_group;
 use crate::core::commands::sentinel_write::write;
 use crate::core::commands::spec::Changes;
 use crate::core::commands::{Effect, Session};
-use crate::core::model::{Address, Group, Member, ReadOverride, Timestamp};
+use crate::core::model::{Address, Group, Member, Place, ReadOverride, Timestamp};
 use crate::core::pools::{Pool, ReadRules, fitness};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
@@ -81,7 +81,7 @@ fn list(view: &View<'_>, group: &Group) -> Reply {
     Reply::Array(group.replicas().map(entry).collect())
 }
 
-/// `ip:port on|off|auto [FOR time] [REASON text]`
+/// `host:port on|off|auto [FOR time] [REASON text]`
 fn parse(view: &View<'_>, group: &Group, words: &[Bytes]) -> Result<(Address, Option<ReadOverride>), Reply> {
     let shape = || errors::subcommand_shape("CFG", b"READS");
     let [address, decision, options @ ..] = words else {
@@ -89,7 +89,7 @@ fn parse(view: &View<'_>, group: &Group, words: &[Bytes]) -> Result<(Address, Op
     };
     let address = std::str::from_utf8(address)
         .ok()
-        .and_then(|text| text.parse::<Address>().ok());
+        .and_then(|text| text.parse::<Place>().ok()?.address_in(group));
     let address = address.filter(|address| *address != group.primary && group.members.contains_key(address));
     let address = address.ok_or(Reply::error(errors::NO_SUCH_REPLICA))?;
     let serves = match decision.to_ascii_lowercase().as_slice() {

@@ -1,19 +1,21 @@
 //! CFG REPLICA: instances that join and leave a group by plan.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::core::api::Write;
 use crate::core::commands::changes::{change, known_user};
 use crate::core::commands::sentinel_write::write;
 use crate::core::commands::{Effect, Session};
-use crate::core::model::{Address, GroupName};
+use crate::core::model::{Address, Group, GroupName, Place};
 use crate::core::planned_work::{MemberWish, MembersRequest, PlannedRequest};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
 use crate::core::state::{MembersChange, PlannedWorkChange};
 use crate::core::view::View;
 
-/// `ADD <group> <ip:port> [DISCARD-DATA]|REMOVE <group> <ip:port>|FORGET <ip:port>`
+/// `ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>`
 pub(super) fn replica(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
     known_user(session)?;
     let is = |place: usize, word: &str| {
@@ -34,17 +36,32 @@ pub(super) fn address(text: &[u8]) -> Result<Address, Reply> {
     address.ok_or(Reply::error(errors::INVALID_INSTANCE))
 }
 
+fn place(text: &[u8]) -> Result<Place, Reply> {
+    let place = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    place.ok_or(Reply::error(errors::INVALID_INSTANCE))
+}
+
 fn ask(args: &[Bytes], wish: MemberWish) -> Result<Effect, Reply> {
+    let group = GroupName::new(&args[3]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
+    let Place { address, host } = place(&args[4])?;
     let request = MembersRequest {
-        group: GroupName::new(&args[3]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?,
-        address: address(&args[4])?,
+        group,
+        address,
+        host,
         wish,
     };
     Ok(write(Write::Planned(Box::new(PlannedRequest::Members(request)))))
 }
 
 fn forget(view: &View<'_>, text: &[u8]) -> Result<Effect, Reply> {
-    let address = address(text)?;
+    let place = place(text)?;
+    let named = |group: &Arc<Group>| {
+        view.state
+            .membership(group.id)?
+            .named(place.host.as_ref()?, place.address.port)
+    };
+    let address = place.host.as_ref().and_then(|_| view.state.groups().find_map(named));
+    let address = address.unwrap_or(place.address);
     Ok(match view.state.outsider(address) {
         Some(group) => change(PlannedWorkChange::Members {
             group,

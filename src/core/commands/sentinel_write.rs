@@ -14,7 +14,7 @@ use crate::core::commands::client::parse_integer;
 use crate::core::commands::sentinel_read::known_group;
 use crate::core::commands::{Effect, Session, settings};
 use crate::core::failover_planner::FailoverOptions;
-use crate::core::model::{Address, GroupName, HostName, Setting};
+use crate::core::model::{self, Address, Group, GroupName, Host, HostName, Setting};
 use crate::core::resp::Reply;
 use crate::core::runtime_settings::Period;
 use crate::core::sentinel::errors;
@@ -156,7 +156,8 @@ pub(super) fn failover(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resu
         return Err(errors::arity("sentinel|failover"));
     }
     let name = GroupName::new(&args[2]).map_err(|_| Reply::error(errors::NO_SUCH_MASTER))?;
-    let options = parse_failover_options(&args[3..]);
+    let group = view.state.group_named(name.as_str());
+    let options = parse_failover_options(group.map(AsRef::as_ref), &args[3..]);
     let options = options.map_err(|refusal| unless_unknown(view, &args[2], refusal))?;
     if options == FailoverOptions::default() {
         return Ok(write(Write::Failover { name }));
@@ -169,7 +170,7 @@ pub(super) fn failover(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Resu
     }))
 }
 
-fn parse_failover_options(mut words: &[Bytes]) -> Result<FailoverOptions, Reply> {
+fn parse_failover_options(group: Option<&Group>, mut words: &[Bytes]) -> Result<FailoverOptions, Reply> {
     let mut options = FailoverOptions::default();
     while let Some((option, rest)) = words.split_first() {
         words = rest;
@@ -177,7 +178,7 @@ fn parse_failover_options(mut words: &[Bytes]) -> Result<FailoverOptions, Reply>
             b"coordinated" if !options.coordinated && !options.old_data => options.coordinated = true,
             b"allow-old-data" if !options.coordinated && !options.old_data => options.old_data = true,
             b"to" if options.to.is_none() => {
-                let (target, behind) = parse_target(rest)?;
+                let (target, behind) = parse_target(group, rest)?;
                 (options.to, words) = (Some(target), behind);
             }
             _ => return Err(Reply::error(errors::UNKNOWN_FAILOVER_OPTION)),
@@ -186,18 +187,30 @@ fn parse_failover_options(mut words: &[Bytes]) -> Result<FailoverOptions, Reply>
     Ok(options)
 }
 
-/// `host:port`, or the two as arguments of their own.
-fn parse_target(words: &[Bytes]) -> Result<(Address, &[Bytes]), Reply> {
-    let text = |at: usize| words.get(at).and_then(|word| std::str::from_utf8(word).ok());
-    let first = text(0).ok_or(Reply::error(errors::UNKNOWN_FAILOVER_OPTION))?;
-    if let Ok(address) = first.parse::<Address>() {
-        return Ok((address, &words[1..]));
+/// `host:port`, or the two as arguments of their own. A host name must be that of a member.
+fn parse_target<'a>(group: Option<&Group>, words: &'a [Bytes]) -> Result<(Address, &'a [Bytes]), Reply> {
+    let invalid_host = || Reply::error(errors::INVALID_HOST);
+    let first = words.first().and_then(|word| std::str::from_utf8(word).ok());
+    let first = first.ok_or(Reply::error(errors::UNKNOWN_FAILOVER_OPTION))?;
+    if let Ok(place) = first.parse::<model::Place>() {
+        let given = place.host.is_none().then_some(place.address);
+        let address = given.or_else(|| place.address_in(group?));
+        return Ok((address.ok_or_else(invalid_host)?, &words[1..]));
     }
-    let host = first.parse().map_err(|_| Reply::error(errors::INVALID_HOST))?;
+    let is_known = |host: &HostName| group.is_some_and(|group| group.hosts.values().any(|known| known == host));
+    let named = HostName::new(first).ok().filter(is_known).map(Host::Name);
+    let host = named
+        .or_else(|| first.parse().ok().map(Host::Ip))
+        .ok_or_else(invalid_host)?;
     let port = words.get(1).and_then(|port| parse_integer(port));
     let port = port.ok_or(Reply::error(errors::INVALID_PORT))?;
     let port = u16::try_from(port).map_err(|_| Reply::error(errors::INVALID_PORT_NUMBER))?;
-    let address = Address::new(host, port).map_err(|_| Reply::error(errors::INVALID_PORT_NUMBER))?;
+    let address = match host {
+        Host::Ip(ip) => Address::new(ip, port).map_err(|_| Reply::error(errors::INVALID_PORT_NUMBER))?,
+        Host::Name(host) => group
+            .and_then(|group| group.member_named(&host, port))
+            .ok_or_else(invalid_host)?,
+    };
     Ok((address, &words[2..]))
 }
 

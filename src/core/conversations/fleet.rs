@@ -8,7 +8,9 @@ use super::redis_clusters::ask_seeds;
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::rollout::{ask_for_settings, due_for_settings, read_settings};
-use crate::core::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, instance_changes, key_scan};
+use crate::core::conversations::{
+    ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, host_names, instance_changes, key_scan,
+};
 use crate::core::failover_planner::needs_upgrade;
 use crate::core::fleet::{
     self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSeeds, SeenSentinels, Surroundings,
@@ -34,6 +36,7 @@ pub async fn apply_fleet(
     let mut checked = CheckedChange::new(context, by, "the fleet");
     loop {
         let (term, state) = checked.next_check()?;
+        let request = &host_names::locate_fleet(context, &state, request).await;
         let replies = ask(context, term, &state, request).await;
         let (mut plan, change) = make_plan(context, term, &state, request, &replies);
         if !request.apply {

@@ -5,25 +5,36 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::core::api::{Monitoring, WriteError, WriteReply};
-use crate::core::conversations::LeaderContext;
+use crate::core::conversations::{LeaderContext, at_once, visits};
 use crate::core::failover_planner::FoundHost;
-use crate::core::model::{Address, By, Facts, Group, HostName, InstanceLogin, Term};
+use crate::core::fleet::FleetRequest;
+use crate::core::model::{Address, By, Facts, Group, Host, HostName, InstanceLogin, Place};
+use crate::core::state::State;
 
 /// Longest wait for the resolver: less than a forwarded write may take.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
-/// Longest wait for INFO of an instance that was found at another address.
-const READ_LIMIT: Duration = Duration::from_millis(1_000);
+/// Names of a fleet file that are resolved at the same time. More would spend their time limit waiting for the resolver.
+const RESOLVED_AT_ONCE: usize = 8;
 
-/// Finds out where a host name is, for a group.
+/// Finds out where a host is, for a group. `known` is the address of the member with this name.
 pub async fn look_for_host(
     context: &dyn LeaderContext,
-    term: Term,
     group: &Group,
-    host: &HostName,
+    (host, port): (&Host, u16),
     known: Option<Address>,
 ) -> Result<FoundHost, String> {
-    let ips = resolve(context, host).await?;
-    let there = instance_there(context, term, group, &ips, known).await;
+    let (ips, is_asked) = match host {
+        Host::Ip(ip) => (vec![*ip], true),
+        Host::Name(name) => {
+            let ips = resolve(context, name).await?;
+            let has_moved = known.is_some_and(|known| !ips.contains(&known.ip));
+            (ips, has_moved)
+        }
+    };
+    let there = match ips.first().filter(|_| is_asked) {
+        Some(ip) => instance_at(context, group, *ip, port).await,
+        None => None,
+    };
     Ok(FoundHost { ips, there })
 }
 
@@ -35,19 +46,61 @@ async fn resolve(context: &dyn LeaderContext, host: &HostName) -> Result<Vec<IpA
     Ok(ips)
 }
 
-/// INFO of the instance at the address of a member's name, if the member is elsewhere.
-async fn instance_there(
-    context: &dyn LeaderContext,
-    term: Term,
-    group: &Group,
-    ips: &[IpAddr],
-    known: Option<Address>,
-) -> Option<(Address, Facts)> {
-    let known = known.filter(|known| !ips.contains(&known.ip))?;
-    let address = Address::new(*ips.first()?, known.port).ok()?;
+async fn instance_at(context: &dyn LeaderContext, group: &Group, ip: IpAddr, port: u16) -> Option<(Address, Facts)> {
+    let address = Address::new(ip, port).ok()?;
     let login = InstanceLogin::new(address, &group.config);
-    let connection = context.links().open(login, term, READ_LIMIT).await.ok()?;
-    Some((address, connection.facts().clone()))
+    // Not on an order connection: opening one would close that of the member that has the address on record.
+    Some((address, visits::look(context, login).await.ok()?))
+}
+
+/// The address of an instance that an operator names: the one on record in its group, or else the resolver's.
+pub(super) async fn locate(
+    context: &dyn LeaderContext,
+    state: &State,
+    group: Option<&Group>,
+    host: &HostName,
+    port: u16,
+) -> Option<Address> {
+    let known = group.and_then(|group| {
+        let joining = || {
+            let membership = state.membership(group.id)?;
+            membership
+                .named(host, port)
+                .filter(|at| membership.joining.contains_key(at))
+        };
+        group.member_named(host, port).or_else(joining)
+    });
+    if known.is_some() || !state.header().shared.resolve_hostnames {
+        return known;
+    }
+    let ips = resolve(context, host).await.ok()?;
+    let addresses: Vec<Address> = ips.into_iter().filter_map(|ip| Address::new(ip, port).ok()).collect();
+    let is_member = |address: &&Address| group.is_some_and(|group| group.has_address(**address));
+    addresses.iter().find(is_member).or(addresses.first()).copied()
+}
+
+/// The request with the addresses of all instances that its fleet gives by name. Names that do not resolve stay unresolved.
+pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> FleetRequest {
+    let mut request = request.clone();
+    let groups = request
+        .fleet
+        .groups
+        .iter_mut()
+        .filter(|(_, wanted)| !wanted.hosts.is_empty());
+    let located = groups.map(|(name, wanted)| async move {
+        let group = state.group_named(name.as_str()).map(AsRef::as_ref);
+        let mut places = wanted.places();
+        for Place { address, host } in &mut places {
+            if let Some(host) = host {
+                let found = locate(context, state, group, host, address.port).await;
+                *address = found.unwrap_or_else(|| Address::unresolved(host.as_str(), address.port));
+            }
+        }
+        wanted.set_places(places);
+    });
+    let located: Vec<_> = located.collect();
+    let () = at_once(RESOLVED_AT_ONCE, located).await;
+    request
 }
 
 /// MONITOR of a host name. Where the group has it already, the address is known without asking.

@@ -12,13 +12,13 @@ use crate::core::conversations::access::{self, Tries};
 use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::context::is_of_group;
 use crate::core::conversations::visits::read_info;
-use crate::core::conversations::{LeaderContext, all};
-use crate::core::model::{Address, By, Group, GroupId, InstanceLogin};
+use crate::core::conversations::{LeaderContext, all, host_names};
+use crate::core::model::{Address, By, Group, GroupId, InstanceLogin, Place};
 use crate::core::planned_work::{
     Access, GroupData, MemberWish, MembersRequest, NewcomerInfo, Newcomers, check_members, setting_value,
 };
 use crate::core::resp::request;
-use crate::core::state::{Command, MembersChange, PlannedWorkChange};
+use crate::core::state::{Command, MembersChange, PlannedWorkChange, State};
 
 /// Notes what instances a group is to have.
 pub(super) async fn change(
@@ -31,10 +31,7 @@ pub(super) async fn change(
         let (_, state) = checked.next_check()?;
         let group = state.group_named(request.group.as_str()).cloned();
         let group = group.ok_or(WriteError::NoSuchGroup)?;
-        if request.wish == MemberWish::Leave && !is_of_group(&state, &group, request.address) {
-            let (address, group) = (request.address, &group.name);
-            return Err(WriteError::Refused(format!("{address} is no instance of {group}")));
-        }
+        let request = &located(context, &state, &group, request).await?;
         let (joining, leaving) = request.wanted(&state, &group);
         let known = state.membership(group.id);
         let is_new = |address: &&Address| {
@@ -52,11 +49,13 @@ pub(super) async fn change(
             &asked.newcomers,
             &data,
         );
-        let new = new.map_err(|against| {
+        let mut new = new.map_err(|against| {
             let lines: Vec<&str> = against.lines.iter().map(|line| line.trim()).collect();
             let reasons = lines.join("; ").replace(":; ", ": ");
             WriteError::RefusedWithCode(format!("CANNOTJOIN {reasons}"))
         })?;
+        let host = request.host.clone().filter(|_| request.wish != MemberWish::Leave);
+        new.hosts.extend(host.map(|host| (request.address, host)));
         let change = PlannedWorkChange::Members {
             group: group.id,
             change: MembersChange::Want(new),
@@ -66,6 +65,32 @@ pub(super) async fn change(
             info!(target: "cfgserver::control", %group, %address, ?wish, "the instances of a group change");
             return Ok(WriteReply::Outcome { outcome, revision });
         }
+    }
+}
+
+/// The request with the address of the instance that it names.
+async fn located(
+    context: &dyn LeaderContext,
+    state: &State,
+    group: &Group,
+    request: &MembersRequest,
+) -> Result<MembersRequest, WriteError> {
+    let (mut request, port) = (request.clone(), request.address.port);
+    if let Some(host) = &request.host {
+        let found = host_names::locate(context, state, Some(group), host, port).await;
+        request.address = found.unwrap_or(request.address);
+    }
+    let (address, host) = (request.address, request.host.clone());
+    let place = Place { address, host };
+    match request.wish {
+        MemberWish::Leave if !is_of_group(state, group, address) => {
+            Err(WriteError::Refused(format!("{place} is no instance of {}", group.name)))
+        }
+        _ if address.is_unresolved() => Err(WriteError::RefusedWithCode(format!(
+            "CANNOTJOIN {}",
+            state.why_unresolved(&place)
+        ))),
+        _ => Ok(request),
     }
 }
 

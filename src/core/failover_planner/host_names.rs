@@ -1,29 +1,41 @@
-//! Members with host names: resolves the names, and moves a member whose name resolves to another address.
+//! Members with host names: a member is its name, and has the address that the name resolves to.
 //!
 //! ```text
-//! named member, lookup due -> Action::Look -> Memory -> at another address, and safe -> Readdress
-//! replica that announced a name ------------> Memory -> at this address              -> Name
+//! named member, lookup due -> Action::Look -> Memory -> at another address -> Relocate
+//! replica that announced a name ------------> Memory -> at this address    -> Name
 //! ```
 //!
-//! A name that cannot be resolved changes nothing: the last address stays. Not here: the resolver (`node::leader` calls
-//! it), and checks of the process at the new address (`record_members`, `safety`), which are those of any address.
+//! A failed lookup confirms nothing: the process on record keeps its address, and a new one there must show by its replication that it
+//! belongs to the group. Not here: the resolver (`node::leader` calls it), and checks of the data at the new address
+//! (`record_members`, `safety`), which are those of any restart.
+
+mod listed;
+mod moves;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::related;
-use crate::core::failover_planner::safety::stranger;
-use crate::core::failover_planner::{Action, Memory};
-use crate::core::model::{Address, Age, Facts, HostName, Instant, Member, Role, Verdict};
+use crate::core::failover_planner::safety::identity::{group_lineage, related, same_replid};
+use crate::core::failover_planner::{Action, Memory, Scene};
+use crate::core::model::{Address, Age, Facts, Group, Host, HostName, Instant, Member, RunId};
 use crate::core::state::Command;
+
+pub(super) use listed::claim_listed;
+pub use moves::Holder;
 
 /// Period of lookups for a healthy member.
 const CALM_MS: Age = 10_000;
 /// Period of lookups for a member that cannot be reached, or is another process than recorded.
 const UNSETTLED_MS: Age = 1_000;
+/// The same for the primary until its outage is agreed. Replicas look its name up every second, and would copy an empty successor.
+const LOST_PRIMARY_MS: Age = 250;
 /// Age limit of a lookup for a decision.
 const FRESH_MS: Age = 3_000;
+/// An instance that has not replied for this long may be gone, although its connection is open.
+const SILENT_MS: Age = 1_000;
+/// How long a name must fail before replication alone identifies a new process. It may be another member, whose name is about to resolve.
+const UNRESOLVED_MS: Age = 5_000;
 /// Spreads the first lookups of many groups.
 const SPREAD: u64 = 97;
 
@@ -35,185 +47,181 @@ pub(super) struct Lookup {
     pub(super) answered_at: Option<Instant>,
     /// Its result; `None` if the name could not be resolved.
     pub(super) found: Option<FoundHost>,
+    /// The process at the address of the member when the last lookup began. The result says nothing about a later one.
+    about: Option<RunId>,
+    /// When the first lookup about that process began.
+    about_since: Instant,
+    /// The process for the lookup that is under way.
+    asked_about: Option<RunId>,
+}
+
+impl Lookup {
+    fn leads_to(&self, address: Address) -> bool {
+        self.found.as_ref().is_some_and(|found| found.ips.contains(&address.ip))
+    }
+
+    /// Whether the lookup began while this process had the address of the member, or found it behind the name.
+    fn is_about(&self, facts: &Facts) -> bool {
+        let there = self.found.as_ref().and_then(|found| found.there.as_ref());
+        self.about.as_ref() == Some(&facts.run_id) || there.is_some_and(|(_, there)| there.run_id == facts.run_id)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundHost {
     /// The addresses of the name; not empty. The first one counts if none of them is known.
     pub ips: Vec<IpAddr>,
-    /// The instance at the first address, if the member is recorded at none of them.
+    /// The instance at the first address, if the member is recorded at none of them, or the host is an IP address.
     pub there: Option<(Address, Facts)>,
 }
 
 impl Memory {
+    pub(super) fn lookup_started(&mut self, scene: &Scene<'_>, host: &Host, port: u16, now: Instant) {
+        let member = member_named(scene.group, host, port);
+        let seen = member.and_then(|address| self.newest_facts(scene, address));
+        let lookup = self.lookups.entry((host.clone(), port)).or_default();
+        (lookup.asked_at, lookup.under_way) = (now, true);
+        lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
+    }
+
     /// Records the result of a lookup; `None` if the name could not be resolved. Returns whether that differs from the
     /// last lookup.
-    pub fn looked(&mut self, host: &HostName, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
+    pub fn looked(&mut self, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
         let lookup = self.lookups.entry((host.clone(), port)).or_default();
         let could = lookup.found.is_some() || lookup.answered_at.is_none();
         let can = found.is_some();
         (lookup.under_way, lookup.answered_at, lookup.found) = (false, Some(now), found);
+        if lookup.about != lookup.asked_about {
+            (lookup.about, lookup.about_since) = (lookup.asked_about.take(), lookup.asked_at);
+        }
         could != can
     }
 
-    pub(super) fn lookup(&self, host: &HostName, port: u16) -> Option<&Lookup> {
-        self.lookups.get(&(host.clone(), port))
+    fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&Lookup> {
+        self.lookups.get(&(host.into(), port))
     }
 }
 
-/// Resolves the names of members, and proposes the new address of a member that has moved.
-pub(super) fn resolve_members(builder: &mut PlanBuilder<'_>) {
-    if !builder.scene.elsewhere.resolves_names() {
+fn member_named(group: &Group, host: &Host, port: u16) -> Option<Address> {
+    match host {
+        Host::Name(name) => group.member_named(name, port),
+        Host::Ip(_) => None,
+    }
+}
+
+/// Resolves the names of members, and proposes the addresses of those that have moved. Runs before every stage.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    if group.hosts.is_empty() || !builder.scene.elsewhere.resolves_names() {
         return;
     }
-    let group = builder.group;
     for (address, host) in &group.hosts {
-        let Some(member) = group.members.get(address) else {
-            continue;
-        };
-        let (every_ms, first) = if is_settled(builder, *address, member) {
-            let spread_ms = group.id.0.wrapping_mul(SPREAD) % CALM_MS;
-            (CALM_MS, builder.memory.took_over_at.plus(spread_ms))
-        } else {
-            (UNSETTLED_MS, builder.now)
-        };
-        request_lookup(builder, (host, address.port), Some(*address), (every_ms, first));
-        if !builder.proposes()
-            && let Some(to) = moved(builder, *address, host, member)
-        {
-            let (group, on) = builder.target();
-            builder.propose(Command::Readdress {
-                group,
-                on,
-                from: *address,
-                to,
-            });
+        if let Some(member) = group.members.get(address) {
+            let pace = pace(builder, *address, host, member);
+            request_lookup(builder, host, address.port, pace);
         }
+    }
+    moves::plan(builder);
+}
+
+/// When a name is looked up.
+#[derive(Clone, Copy)]
+struct Pace {
+    first: Instant,
+    every_ms: Age,
+}
+
+impl Pace {
+    fn every(every_ms: Age) -> Self {
+        let first = Instant::default();
+        Self { first, every_ms }
     }
 }
 
-/// Whether the member is Up as the recorded process.
-fn is_settled(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
-    let facts = builder.facts(address).map(|(facts, _)| facts);
-    let other = |facts: &Facts| member.was_restarted(facts);
-    builder.sees_up(address) && builder.is_connected(address) && !facts.is_some_and(|facts| other(&facts))
+fn pace(builder: &PlanBuilder<'_>, address: Address, host: &HostName, member: &Member) -> Pace {
+    let group = builder.group;
+    let restarted = builder.facts(address).filter(|(facts, _)| member.was_restarted(facts));
+    if restarted.is_none() && builder.sees_up(address) && answers(builder, address) {
+        let spread_ms = group.id.0.wrapping_mul(SPREAD) % CALM_MS;
+        let (first, every_ms) = (builder.memory.took_over_at.plus(spread_ms), CALM_MS);
+        return Pace { first, every_ms };
+    }
+    let lookup = builder.memory.lookup(host, address.port);
+    let is_new = restarted.is_some_and(|(facts, _)| !lookup.is_some_and(|lookup| lookup.is_about(&facts)));
+    Pace::every(match address == group.primary && group.outage.is_none() {
+        _ if is_new => 0,
+        true => LOST_PRIMARY_MS,
+        false => UNSETTLED_MS,
+    })
 }
 
-/// Requests a lookup if it is due: at `first`, then every `every_ms`. `known` is the address of the member with this
-/// name.
-fn request_lookup(
-    builder: &mut PlanBuilder<'_>,
-    (host, port): (&HostName, u16),
-    known: Option<Address>,
-    (every_ms, first): (Age, Instant),
-) {
-    let due = match builder.memory.lookup(host, port) {
+/// Whether the probe is connected, and not waiting for a reply.
+fn answers(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let asked_at = builder.sighting(address).and_then(|seen| seen.ping_sent_at);
+    builder.is_connected(address) && asked_at.is_none_or(|at| builder.now.since(at) < SILENT_MS)
+}
+
+/// Requests a lookup if it is due.
+fn request_lookup(builder: &mut PlanBuilder<'_>, host: impl Into<Host>, port: u16, pace: Pace) {
+    let host = host.into();
+    let due = match builder.memory.lookup(host.clone(), port) {
         Some(Lookup { under_way: true, .. }) => return,
-        Some(lookup) => lookup.asked_at.plus(every_ms),
-        None => first,
+        Some(lookup) => lookup.asked_at.plus(pace.every_ms),
+        None => pace.first,
     };
     if builder.now < due {
         builder.wake_by(due);
         return;
     }
-    builder.act(Action::Look {
-        host: host.clone(),
-        port,
-        known,
-    });
+    let known = member_named(builder.group, &host, port);
+    builder.act(Action::Look { host, port, known });
 }
 
-/// The new address of a member, if it has moved and no check fails.
-fn moved(builder: &PlanBuilder<'_>, address: Address, host: &HostName, member: &Member) -> Option<Address> {
-    let lookup = builder.memory.lookup(host, address.port)?;
-    let fresh = builder.now.since(lookup.answered_at?) <= FRESH_MS;
-    let found = lookup.found.as_ref().filter(|_| fresh)?;
-    if found.ips.contains(&address.ip) {
-        return None;
-    }
-    let (to, facts) = found.there.as_ref()?;
-    let group = builder.group;
-    let taken = group.hosts.contains_key(to) || *to == group.primary;
-    let discovered = group.members.contains_key(to);
-    if taken || (discovered && address == group.primary) || builder.scene.elsewhere.address(group.id, *to).is_some() {
-        return None;
-    }
-    let same_process = member.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_drawn();
-    let named = group.with_names_found(facts);
-    let facts = named.as_ref().unwrap_or(facts);
-    if !same_process && !is_gone(builder, address, member) {
-        return None;
-    }
-    if is_stranger(builder, address, member, facts) {
-        return None;
-    }
-    let serves = address != group.primary || is_still_primary(builder, member, facts);
-    serves.then_some(*to)
+/// The last lookup of a name, if it is recent enough for a decision.
+fn fresh_lookup<'a>(builder: &PlanBuilder<'a>, host: impl Into<Host>, port: u16) -> Option<&'a Lookup> {
+    let is_fresh = |lookup: &&Lookup| lookup.answered_at.is_some_and(|at| builder.now.since(at) <= FRESH_MS);
+    builder.memory.lookup(host, port).filter(is_fresh)
 }
 
-/// Whether another instance than the member has its name now. A primary has no replica whose orders it could get, but clients and
-/// replicas would follow the name.
-fn is_stranger(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
-    let (scene, group) = (builder.scene, builder.group);
-    let is_primary = address == group.primary && member.run_id.as_ref() != Some(&facts.run_id);
-    let has_other_keys = || stranger::has_other_keys(group, scene.sightings, scene.times.log, address, member, facts);
-    let is_related = related(facts.lineage.as_ref(), member.lineage.as_ref());
-    stranger::why_no_orders(scene, address, member, facts).is_some() || is_primary && !is_related && has_other_keys()
-}
-
-/// Whether the recorded process is gone from the address.
-fn is_gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
-    let Some(sighting) = builder.sighting(address) else {
-        return false;
-    };
-    let lost = sighting.verdict != Verdict::Unknown && !builder.is_connected(address);
-    let other = sighting
-        .facts
-        .as_ref()
-        .is_some_and(|facts| member.run_id.as_ref() != Some(&facts.run_id));
-    sighting.verdict.is_down() || lost || other
-}
-
-/// *Proven data*: a primary that came back empty is not the primary while a replica may still have its data.
-fn is_still_primary(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
-    let replicas_may_have = builder
-        .group
-        .replicas()
-        .any(|(_, replica)| replica.synced && replica.quarantine.is_none());
-    let kept = related(facts.lineage.as_ref(), member.lineage.as_ref());
-    let has_data = kept || facts.keys > 0 || !member.non_empty || !replicas_may_have;
-    facts.role == Role::Primary && !facts.loading && has_data
-}
-
-/// Requests a lookup for a member during a failover, when [`resolve_members`] does not run.
-pub(super) fn request_lookup_now(builder: &mut PlanBuilder<'_>, address: Address) {
-    let group = builder.group;
-    if let Some(host) = group.hosts.get(&address) {
-        let now = builder.now;
-        request_lookup(builder, (host, address.port), Some(address), (UNSETTLED_MS, now));
-    }
-}
-
-/// Whether another process than the recorded one has the address of a named member, and it is not confirmed that the
-/// name still resolves to that address: in Kubernetes the address may belong to another pod by now. A failed lookup
-/// counts as confirmation.
+/// Whether another process than the recorded one has the address of a named member, and neither the name nor its replication shows that
+/// it is the member: the address may belong to another pod by now.
 pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
-    let other = member.was_restarted(facts);
-    let Some(host) = builder.group.hosts.get(&address).filter(|_| other) else {
+    let host = builder.group.hosts.get(&address);
+    let Some(host) = host.filter(|_| member.was_restarted(facts) && builder.scene.elsewhere.resolves_names()) else {
         return false;
     };
-    if !builder.scene.elsewhere.resolves_names() {
-        return false;
+    let lookup = builder.memory.lookup(host, address.port);
+    match lookup.filter(|lookup| lookup.is_about(facts)) {
+        None => true,
+        Some(lookup) if lookup.found.is_some() => !lookup.leads_to(address),
+        Some(lookup) if builder.now.since(lookup.about_since) < UNRESOLVED_MS => true,
+        Some(_) => !has_our_history(builder, member, facts) && !is_attached(builder, address, facts),
     }
-    let Some(lookup) = builder.memory.lookup(host, address.port) else {
-        return true;
+}
+
+fn has_our_history(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+    let its = facts.lineage.as_ref();
+    related(its, member.lineage.as_ref()) || related(its, group_lineage(builder.group))
+}
+
+/// Whether the process replicates from a member, or a recorded replica does from it. A restart from an append-only file leaves no other
+/// evidence.
+fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> bool {
+    let is_its_replica = |(other, member): (&Address, &Member)| {
+        builder.facts(*other).is_some_and(|(replica, _)| {
+            let is_in_sync = replica.primary_link_up && same_replid(replica.lineage.as_ref(), facts.lineage.as_ref());
+            !member.was_restarted(&replica) && replica.primary == Some(address) && is_in_sync
+        })
     };
-    let fresh = lookup.answered_at.is_some_and(|at| builder.now.since(at) <= FRESH_MS);
-    let here = lookup
-        .found
-        .as_ref()
-        .is_none_or(|found| found.ips.contains(&address.ip));
-    !fresh || !here
+    let group = builder.group;
+    facts.primary.is_some_and(|source| group.has_address(source)) || group.replicas().any(is_its_replica)
+}
+
+/// The address of a host name, once a lookup has found it.
+pub(super) fn address_of(builder: &mut PlanBuilder<'_>, host: &HostName, port: u16) -> Option<Address> {
+    request_lookup(builder, host, port, Pace::every(UNSETTLED_MS));
+    let found = fresh_lookup(builder, host, port)?.found.as_ref()?;
+    Address::new(*found.ips.first()?, port).ok()
 }
 
 /// Adds replicas that the primary lists by unknown host names, by the same rules as those with addresses.
@@ -241,10 +249,7 @@ pub(super) fn discover(builder: &mut PlanBuilder<'_>, room: usize) {
         let elsewhere = |address: &Address| builder.scene.elsewhere.address(builder.group.id, *address).is_some();
         match chosen.filter(|address| !elsewhere(address)) {
             Some(address) => _ = hosts.insert(address, line.host.clone()),
-            None => {
-                let now = builder.now;
-                request_lookup(builder, (&line.host, line.port), None, (UNSETTLED_MS, now));
-            }
+            None => request_lookup(builder, &line.host, line.port, Pace::every(UNSETTLED_MS)),
         }
     }
     if !hosts.is_empty() && !builder.proposes() {

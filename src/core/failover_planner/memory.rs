@@ -17,7 +17,7 @@ use crate::core::failover_planner::safety::old_snapshot::Returned;
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Action, Order, Scene, bridges, keepers, maintenance, repair};
 use crate::core::model::{
-    Address, Age, Epoch, Facts, Failover, FailoverKind, Fault, HostName, Instant, Revision, Role, RunId, Stage, VoteKey,
+    Address, Age, Epoch, Facts, Failover, FailoverKind, Fault, Host, Instant, Revision, Role, RunId, Stage, VoteKey,
 };
 use crate::core::state::Command;
 
@@ -71,7 +71,7 @@ pub struct Memory {
     pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
     /// The last switch, and when this leader first saw it.
     pub(super) switch_known: Option<(Revision, Instant)>,
-    pub(super) lookups: BTreeMap<(HostName, u16), Lookup>,
+    pub(super) lookups: BTreeMap<(Host, u16), Lookup>,
     /// When leadership was last offered to another node.
     pub(super) offered_at: Option<Instant>,
     /// The members at the last [`Memory::observe`].
@@ -348,10 +348,7 @@ impl Memory {
                     *reading = true;
                 }
             }
-            Action::Look { host, port, .. } => {
-                let lookup = self.lookups.entry((host.clone(), *port)).or_default();
-                (lookup.asked_at, lookup.under_way) = (now, true);
-            }
+            Action::Look { host, port, .. } => self.lookup_started(scene, host, *port, now),
             Action::RefreshInfo => self.info_asked_at = Some(now),
             Action::HandOver(_) => self.offered_at = Some(now),
             Action::Order { address, run_id, order } => {

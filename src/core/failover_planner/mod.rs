@@ -5,6 +5,7 @@
 //! Memory (what this leader did and saw since it took over)   > plan -> Plan
 //! now                                                        /
 //!
+//! always, first      host_names   look names up; move the members whose names have moved
 //! no failover open   no_failover  outage? -> select -> commit 1; record members; repair; adopt
 //! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
 //! stage Undo         undo         a coordinated failover was given up: restore the old primary -> abort
@@ -21,6 +22,7 @@ mod bridges;
 pub mod candidates;
 mod data;
 mod explain;
+mod first_primary;
 mod held_back;
 mod host_names;
 mod keepers;
@@ -51,7 +53,7 @@ pub use candidates::unfit::Unfit;
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
 pub use explain::{Voices, explain};
 pub use held_back::{HeldBack, held_back};
-pub use host_names::FoundHost;
+pub use host_names::{FoundHost, Holder};
 pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, unreachable};
 pub use memory::{LinkFault, Memory, OrderFault};
 pub use order::{Action, FailoverPlan, Order};
@@ -72,6 +74,10 @@ use plan_builder::PlanBuilder;
 /// Plans the next actions for the group of `scene`.
 pub fn plan(scene: &Scene<'_>, memory: &Memory, now: Instant) -> FailoverPlan {
     let mut builder = PlanBuilder::new(scene, memory, now);
+    host_names::plan(&mut builder);
+    if builder.proposes() {
+        return builder.finish();
+    }
     let forgotten = defects::is_on(Mutation::StageForgotten) && memory.attempt.is_some_and(|attempt| !attempt.mine);
     match scene.group.failover.as_ref().filter(|_| !forgotten) {
         None => stages::no_failover::plan(&mut builder),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::core::model::{Address, Age, Facts, HostName, Instant, NodeId, Role, RunId};
+use crate::core::model::{Address, Age, Facts, Host, HostName, Instant, NodeId, Role, RunId};
 use crate::core::state::Command;
 
 /// The next actions for a group, and when to plan again if nothing changes before.
@@ -31,9 +31,9 @@ pub enum Action {
     OpenLink(Address),
     /// Read INFO again on an open order connection.
     ReadInfo(Address),
-    /// Resolve a host name. If the result is not the address of the member, also read INFO there.
+    /// Resolve a host name. If the result is not the address of the member, also read INFO there. Of an IP address, only read INFO.
     Look {
-        host: HostName,
+        host: Host,
         port: u16,
         /// The recorded address of the member with this name.
         known: Option<Address>,

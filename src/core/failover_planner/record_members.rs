@@ -46,6 +46,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>, emptiness: Emptiness) {
     if changes.is_empty() {
         if may_discover(builder, &changes) {
             host_names::discover(builder, MEMBERS_MAX.saturating_sub(builder.group.members.len()));
+            host_names::claim_listed(builder);
         }
         return;
     }
@@ -122,7 +123,6 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
             continue;
         }
         if host_names::address_in_doubt(builder, *address, member, &facts) {
-            host_names::request_lookup_now(builder, *address);
             continue;
         }
         if same_process::counts_elsewhere(builder, *address, member, &facts) {

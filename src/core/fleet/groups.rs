@@ -46,6 +46,15 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
             draft.refuse("ERR", &[&"groups", name], vec![line]);
             continue;
         }
+        let unresolved = wanted
+            .places()
+            .into_iter()
+            .filter(|place| place.address.is_unresolved());
+        let lines: Vec<String> = unresolved.map(|place| draft.state.why_unresolved(&place)).collect();
+        if !lines.is_empty() && !request.is_about_settings() {
+            draft.refuse("CANNOTJOIN", &[&"groups", name], lines);
+            continue;
+        }
         let twice = wanted
             .instances
             .iter()
@@ -117,13 +126,17 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
     };
     let mut own = own_of(draft, file, name, &wanted.own);
     let known = draft.state.group_named(name.as_str());
-    if known.is_none() && sentinels::begins_observed(draft, file, name, &own) {
+    let observed = known.is_none() && sentinels::begins_observed(draft, file, name, &own);
+    if observed || known.is_none() && !wanted.hosts.is_empty() {
         let applied = AppliedGroup {
             instances: wanted.instances.clone(),
+            hosts: wanted.hosts.iter().cloned().collect(),
             own: own.clone(),
-            observed: true,
+            observed,
         };
         draft.change.applied.insert(name.clone(), applied);
+    }
+    if observed {
         draft.plan.observed.push(name.clone());
         own = sentinels::observing(&own);
     }
@@ -181,6 +194,7 @@ fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, 
     if !wanted.instances.is_empty() && !draft.request.is_about_settings() {
         instances::plan(draft, group, &wanted.instances, last.as_deref());
         applied.instances.clone_from(&wanted.instances);
+        applied.hosts = wanted.hosts.iter().cloned().collect();
     }
     // A group of an earlier version may have one. A nightly apply must not begin to fail for that.
     let members = group.members.iter();

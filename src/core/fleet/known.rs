@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::present::without_secrets;
 use super::settings::{rows, text, with};
 use super::{Fleet, FleetGroup, may_be_in_file, present};
-use crate::core::model::{Address, GroupConfig, GroupName, OwnSettings, Setting};
+use crate::core::model::{GroupConfig, GroupName, OwnSettings, Place, Setting};
 use crate::core::pools::PoolName;
 use crate::core::settings::{self, TABLE};
 use crate::core::state::State;
@@ -32,7 +32,8 @@ impl KnownFleet {
             let applied = state.applied(group.id)?;
             let own = without_secrets(applied.own.clone());
             let instances = applied.instances.clone();
-            Some((group.name.clone(), FleetGroup { instances, own }))
+            let hosts = applied.hosts.clone().into_iter().collect();
+            Some((group.name.clone(), FleetGroup { instances, hosts, own }))
         });
         // Only `apply` changes pools and what groups inherit.
         let applied = file.map(|_| Fleet {
@@ -131,11 +132,13 @@ fn merge_group(
     known: &FleetGroup,
     last: Option<&FleetGroup>,
 ) -> FleetGroup {
-    let sorted = |addresses: &[Address]| addresses.iter().copied().collect::<BTreeSet<_>>();
-    let is_edit = last.is_some_and(|last| sorted(&last.instances) == sorted(&known.instances));
-    let instances = match file.instances.is_empty() || is_edit {
-        true => file.instances.clone(),
-        false => in_place(&file.instances, &known.instances),
+    let (in_file, now) = (file.places(), known.places());
+    let is_same =
+        |last: Vec<Place>| last.iter().all(|place| now.contains(place)) && now.iter().all(|place| last.contains(place));
+    let is_edit = last.map(FleetGroup::places).is_some_and(is_same);
+    let places = match in_file.is_empty() || is_edit {
+        true => in_file,
+        false => in_place(&in_file, &now),
     };
     let config = with(
         &settings::inherited(&GroupConfig::default(), levels(present, name)),
@@ -168,10 +171,7 @@ fn merge_group(
             };
         }
     }
-    FleetGroup {
-        instances,
-        own: OwnSettings { settings, redis },
-    }
+    FleetGroup::new(places, OwnSettings { settings, redis })
 }
 
 /// What a group inherits, the last level counting most.
@@ -188,12 +188,12 @@ fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'
 }
 
 /// The present instances in the order of the file. New ones take the places of those that are gone.
-fn in_place(file: &[Address], present: &[Address]) -> Vec<Address> {
-    let mut new = present.iter().filter(|address| !file.contains(address)).copied();
-    let mut placed: Vec<Address> = Vec::new();
-    for address in file {
-        match present.contains(address) {
-            true => placed.push(*address),
+fn in_place(file: &[Place], present: &[Place]) -> Vec<Place> {
+    let mut new = present.iter().filter(|place| !file.contains(place)).cloned();
+    let mut placed: Vec<Place> = Vec::new();
+    for place in file {
+        match present.contains(place) {
+            true => placed.push(place.clone()),
             false => placed.extend(new.next()),
         }
     }
@@ -212,6 +212,7 @@ fn with_secrets_of(file: &OwnSettings, mut present: OwnSettings) -> OwnSettings 
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::core::model::Address;
     use crate::core::model::testing::ADDRESSES;
 
     const NAME: &str = "orders";
@@ -219,10 +220,10 @@ mod tests {
     /// A fleet with one group.
     fn fleet(instances: &[Address], settings: &[Setting]) -> Fleet {
         let own = OwnSettings::from(settings.to_vec());
-        let instances = instances.to_vec();
+        let places = instances.iter().copied().map(Place::from);
         let mut fleet = Fleet::default();
         let name = GroupName::new(NAME).unwrap();
-        fleet.groups.insert(name, FleetGroup { instances, own });
+        fleet.groups.insert(name, FleetGroup::new(places, own));
         fleet
     }
 

@@ -1,7 +1,7 @@
 //! The fleet as it is, in the form of its file.
 
 use super::{Fleet, FleetGroup, may_be_in_file};
-use crate::core::model::{Address, Group, OwnSettings, Setting};
+use crate::core::model::{Address, Group, OwnSettings, Place, Setting};
 use crate::core::settings;
 use crate::core::state::{Source, State};
 
@@ -76,7 +76,18 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
         settings,
         redis: group.own.redis.clone(),
     });
-    FleetGroup { instances, own }
+    let as_written = |address: Address| {
+        let host = match last.filter(|last| last.instances.contains(&address)) {
+            Some(last) => last.hosts.get(&address),
+            None => group
+                .hosts
+                .get(&address)
+                .filter(|_| state.header().shared.resolve_hostnames),
+        };
+        let host = host.cloned();
+        Place { address, host }
+    };
+    FleetGroup::new(instances.into_iter().map(as_written), own)
 }
 
 pub(super) fn without_secrets(mut own: OwnSettings) -> OwnSettings {

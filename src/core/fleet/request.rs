@@ -6,7 +6,8 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
 use crate::core::model::{
-    Address, Age, GroupName, OwnSettings, Password, RedisClusterConfig, RedisClusterName, Revision, Setting, is_default,
+    Address, Age, GroupName, HostName, OwnSettings, Password, Place, RedisClusterConfig, RedisClusterName, Revision,
+    Setting, is_default,
 };
 use crate::core::pools::{PoolConfig, PoolName};
 
@@ -43,9 +44,38 @@ pub struct Fleet {
 pub struct FleetGroup {
     /// Its instances; empty if the file only has settings for it. Roles are not in the file.
     pub instances: Vec<Address>,
+    /// Those that are given by name. A file knows no addresses for them: the leader replaces the [stand-ins](Address::unresolved).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<(Address, HostName)>,
     /// What it does not inherit.
     #[serde(skip_serializing_if = "OwnSettings::is_empty")]
     pub own: OwnSettings,
+}
+
+impl FleetGroup {
+    pub fn new(places: impl IntoIterator<Item = Place>, own: OwnSettings) -> Self {
+        let mut group = Self { own, ..Self::default() };
+        group.set_places(places);
+        group
+    }
+
+    /// The instances as the file has them: by name or by address.
+    pub fn places(&self) -> Vec<Place> {
+        let place = |address: &Address| {
+            let named = self.hosts.iter().find(|(named, _)| named == address);
+            let (address, host) = (*address, named.map(|(_, host)| host.clone()));
+            Place { address, host }
+        };
+        self.instances.iter().map(place).collect()
+    }
+
+    pub fn set_places(&mut self, places: impl IntoIterator<Item = Place>) {
+        (self.instances, self.hosts) = Default::default();
+        for Place { address, host } in places {
+            self.instances.push(address);
+            self.hosts.extend(host.map(|host| (address, host)));
+        }
+    }
 }
 
 /// `plan` or `apply`.
@@ -103,9 +133,17 @@ pub const BESIDE_SENTINELS: &str = "--beside-sentinels";
 pub const ONLY_SETTINGS: &str = "settings";
 
 impl Fleet {
-    /// Recognises the same content of a file, whatever its comments and its order.
+    /// Recognises the same content of a file, whatever its comments, its order, and the addresses of its host names.
     pub fn digest(&self) -> String {
-        let content = serde_json::to_vec(self).unwrap_or_default();
+        let as_written = |place: Place| match place.host {
+            Some(host) => Place::named(host, place.address.port),
+            None => place,
+        };
+        let mut fleet = self.clone();
+        for group in fleet.groups.values_mut() {
+            group.set_places(group.places().into_iter().map(as_written));
+        }
+        let content = serde_json::to_vec(&fleet).unwrap_or_default();
         Md5::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()
     }
 

@@ -118,6 +118,7 @@ fn an_instance_that_has_left_is_not_found_by_keepers_also_when_it_was_forgotten(
         on: 0,
         joining: BTreeMap::new(),
         leaving: [leaves].into(),
+        ..NewMembers::default()
     };
     let change = |state: &mut State, change| {
         let change = PlannedWorkChange::Members { group, change };

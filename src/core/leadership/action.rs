@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::failover_planner::{LinkFault, Order, OrderFault};
-use crate::core::model::{Address, Facts, Group, GroupId, HostName, RunId};
+use crate::core::model::{Address, Facts, Group, GroupId, Host, RunId};
 use crate::core::planned_work::{CleanOrder, Visit};
 use crate::core::state::Command;
 
@@ -32,12 +32,12 @@ pub enum LeaderAction<R> {
     Run { id: ConnectionId, job: Job },
     /// Close a connection. No job is under way on it.
     Close(ConnectionId),
-    /// Resolve a host name. If that is not where the member is, also read INFO there. The result goes to
+    /// Resolve a host. If that is not where the member is, or the host is an IP address, also read INFO there. The result goes to
     /// [`LeaderEngine::looked`](super::LeaderEngine::looked).
     Look {
         /// The group that has the name.
         group: Arc<Group>,
-        host: HostName,
+        host: Host,
         /// The port behind it.
         port: u16,
         /// Where the member that has it is, by what is known.

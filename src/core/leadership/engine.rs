@@ -16,7 +16,7 @@ use crate::core::leadership::order_connections::OrderConnections;
 use crate::core::leadership::requests::{self, FailoverRequest};
 use crate::core::leadership::timers::Timers;
 use crate::core::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
-use crate::core::model::{Address, Age, Group, GroupId, HostName, Instant, NodeId, Revision};
+use crate::core::model::{Address, Age, Group, GroupId, Host, Instant, NodeId, Revision};
 use crate::core::planned_work::PlannedWatch;
 use crate::core::state::{Command, Rejection, State};
 
@@ -396,7 +396,7 @@ impl<R> LeaderEngine<R> {
     }
 
     /// A host name was resolved, or could not be (`None`). Returns whether that differs from the last time.
-    pub fn looked(&mut self, id: GroupId, host: &HostName, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
+    pub fn looked(&mut self, id: GroupId, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
         let Some(memory) = self.memories.get_mut(&id) else {
             return false;
         };

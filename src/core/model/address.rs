@@ -2,10 +2,16 @@
 
 use std::cmp::Ordering;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
+use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
+
+/// The network of placeholders: 0.255.0.0/16.
+const PLACEHOLDER_PREFIX: u32 = 0x00ff;
+/// The network of names that are not resolved yet: 100::/64, the discard prefix.
+const UNRESOLVED_PREFIX: u128 = 0x0100 << 48;
 
 /// Where a Redis instance listens. An IPv4-mapped IPv6 address is kept as IPv4, so that one instance
 /// has one address.
@@ -38,6 +44,32 @@ impl Address {
             ip: ip.to_canonical(),
             port,
         })
+    }
+
+    /// The stand-ins for members that have no address. They are in 0.0.0.0/8, which is never a valid destination.
+    pub fn placeholders(port: u16) -> impl Iterator<Item = Self> {
+        (1..=u16::MAX).map(move |number| {
+            let ip = Ipv4Addr::from_bits(PLACEHOLDER_PREFIX << 16 | u32::from(number)).into();
+            Self { ip, port }
+        })
+    }
+
+    /// The stand-in for a host name in a request, until the leader has resolved it. Equal names get equal stand-ins.
+    pub fn unresolved(host: &str, port: u16) -> Self {
+        let digest = Md5::digest(host).into_iter().take(8);
+        let ip = digest.fold(UNRESOLVED_PREFIX, |bits, byte| bits << 8 | u128::from(byte));
+        let ip = Ipv6Addr::from_bits(ip).into();
+        Self { ip, port }
+    }
+
+    /// Whether this is the stand-in of a host name that has no address yet.
+    pub fn is_unresolved(self) -> bool {
+        matches!(self.ip, IpAddr::V6(ip) if ip.to_bits() >> 64 == UNRESOLVED_PREFIX)
+    }
+
+    /// Whether this is one of the [`placeholders`](Self::placeholders), or [unresolved](Self::unresolved). Nothing connects to it.
+    pub fn is_placeholder(self) -> bool {
+        self.is_unresolved() || matches!(self.ip, IpAddr::V4(ip) if ip.to_bits() >> 16 == PLACEHOLDER_PREFIX)
     }
 
     /// An address from host and port as texts.

@@ -1,5 +1,6 @@
 //! The host name of an instance.
 
+use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -32,6 +33,34 @@ impl HostName {
             return Err(HostNameError);
         }
         Ok(Self(text.to_ascii_lowercase().into()))
+    }
+}
+
+/// A host by name or by IP address.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Host {
+    Name(HostName),
+    Ip(IpAddr),
+}
+
+impl From<&HostName> for Host {
+    fn from(name: &HostName) -> Self {
+        Self::Name(name.clone())
+    }
+}
+
+impl From<IpAddr> for Host {
+    fn from(ip: IpAddr) -> Self {
+        Self::Ip(ip)
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(name) => name.fmt(f),
+            Self::Ip(ip) => ip.fmt(f),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::model::{Address, Lineage, Revision, RunId, Timestamp};
+use crate::core::model::{Address, HostName, Lineage, Revision, RunId, Timestamp};
 
 /// What planned work changes about the instances of a group, and the instances that have left it. None of those that join or
 /// have left are members, whatever a primary lists.
@@ -28,6 +28,9 @@ pub struct Membership {
     /// Instances that have left, until an operator forgets them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub left: BTreeMap<Address, FormerMember>,
+    /// Host names of the instances that join or have left.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<Address, HostName>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +59,19 @@ pub struct FormerMember {
 }
 
 impl Membership {
+    /// The instance with this host name and port that joins or has left.
+    pub fn named(&self, host: &HostName, port: u16) -> Option<Address> {
+        let mut named = self.hosts.iter();
+        named.find_map(|(address, its)| (address.port == port && its == host).then_some(*address))
+    }
+
+    /// Drops the host names of instances that neither join nor have left.
+    pub fn forget_unused_names(&mut self) {
+        let (joining, left) = (&self.joining, &self.left);
+        self.hosts
+            .retain(|address, _| joining.contains_key(address) || left.contains_key(address));
+    }
+
     /// Whether an instance has yet to join or to leave.
     pub fn is_active(&self) -> bool {
         !self.joining.is_empty() || !self.leaving.is_empty()

@@ -69,7 +69,7 @@ pub use group::{
 };
 pub use group_config::{GroupConfig, LeftAlone, Setting};
 pub use histogram::Histogram;
-pub use host_name::{HostName, HostNameError};
+pub use host_name::{Host, HostName, HostNameError};
 pub use host_port::{HostPort, HostPortError, without_login};
 pub use ids::{ClusterId, Epoch, GroupId, GroupName, MyId, NameError, NodeId, Revision, RunId, Term};
 pub use instance_login::InstanceLogin;

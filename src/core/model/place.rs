@@ -1,8 +1,9 @@
 //! The place of an instance, as clients get it.
 
 use std::fmt;
+use std::str::FromStr;
 
-use crate::core::model::{Address, HostName};
+use crate::core::model::{Address, AddressError, Group, HostName};
 
 /// Whether clients get IP addresses or host names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,6 +24,21 @@ pub struct Place {
 }
 
 impl Place {
+    /// A host name that is not resolved yet.
+    pub fn named(host: HostName, port: u16) -> Self {
+        let address = Address::unresolved(host.as_str(), port);
+        let host = Some(host);
+        Self { address, host }
+    }
+
+    /// The address that is meant in a group: the one given, or that of the member with this name.
+    pub fn address_in(&self, group: &Group) -> Option<Address> {
+        match &self.host {
+            Some(host) => group.member_named(host, self.address.port),
+            None => Some(self.address),
+        }
+    }
+
     /// The same place without a host name, for clients that accept IP addresses only.
     pub fn by_address(&self) -> Self {
         self.address.into()
@@ -40,6 +56,21 @@ impl Place {
 impl From<Address> for Place {
     fn from(address: Address) -> Self {
         Self { address, host: None }
+    }
+}
+
+/// `ip:port` or `name:port`, as operators write an instance. The address of a name is [unresolved](Address::unresolved).
+impl FromStr for Place {
+    type Err = AddressError;
+
+    fn from_str(text: &str) -> Result<Self, AddressError> {
+        if let Ok(address) = text.parse::<Address>() {
+            return Ok(address.into());
+        }
+        let (host, port) = text.rsplit_once(':').ok_or(AddressError)?;
+        let host = HostName::new(host).map_err(|_| AddressError)?;
+        let port = port.parse().ok().filter(|port| *port != 0).ok_or(AddressError)?;
+        Ok(Self::named(host, port))
     }
 }
 
@@ -69,6 +100,19 @@ impl fmt::Display for Place {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_instance_is_written_by_address_or_by_name() {
+        let place = |text: &str| text.parse::<Place>().unwrap();
+        assert_eq!(place("[fd00::1]:6379").address, "[fd00::1]:6379".parse().unwrap());
+        assert_eq!(place("Redis-0.svc:6379").to_string(), "redis-0.svc:6379");
+        assert!(place("a:1").address.is_unresolved());
+        assert_eq!(place("a:1").address, place("A:1").address);
+        assert_ne!(place("a:1").address, place("b:1").address);
+        for text in ["a", "a:", "a:0", "a:70000", "10.0.0:1", "fd00::1:6379", "user@a:1"] {
+            assert!(text.parse::<Place>().is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn places_are_equal_when_clients_get_the_same_text() {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::defects::{self, Mutation};
 use crate::core::model::{
-    Address, Age, Facts, Group, GroupId, GroupName, Joining, Loaded, Membership, Role, RunId, Timestamp,
+    Address, Age, Facts, Group, GroupId, GroupName, HostName, Joining, Loaded, Membership, Role, RunId, Timestamp,
 };
 use crate::core::state::State;
 
@@ -33,7 +33,10 @@ const RESTARTED_MS: Age = 600_000;
 #[serde(rename_all = "kebab-case")]
 pub struct MembersRequest {
     pub group: GroupName,
+    /// [Unresolved](Address::unresolved) if the instance is given by name.
     pub address: Address,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostName>,
     pub wish: MemberWish,
 }
 

@@ -105,9 +105,19 @@ struct Places<'a> {
 
 impl Places<'_> {
     fn of(&self, address: Address) -> Place {
+        self.by(address, |around| [around.after, around.before])
+    }
+
+    /// The place that a primary has left. Another member may have got its address in the same entry.
+    fn former(&self, address: Address) -> Place {
+        self.by(address, |around| [around.before, around.after])
+    }
+
+    /// The place by the first of `states` that has a host name for it.
+    fn by(&self, address: Address, states: fn(Around<'_>) -> [&State; 2]) -> Place {
         let naming = |around: &Around<'_>| around.after.header().shared.naming();
         let around = self.around.filter(|around| naming(around) == Naming::Names);
-        let states = around.map(|around| [around.after, around.before]);
+        let states = around.map(states);
         let groups = states
             .into_iter()
             .flatten()
@@ -137,7 +147,7 @@ fn published(event: &Event, around: Option<Around<'_>>) -> Published {
         payload.pop();
     }
     let switch = match event.kind {
-        EventKind::Switch { from, to, .. } => Some((places.of(from), places.of(to))),
+        EventKind::Switch { from, to, .. } => Some((places.former(from), places.of(to))),
         _ => None,
     };
     let monitored = match &event.kind {
@@ -191,7 +201,7 @@ fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
         EventKind::NewEpoch(epoch) => ("+new-epoch", epoch.to_string()),
         EventKind::Switch { group, from, to } => (
             SWITCH_CHANNEL,
-            switch_payload(group, &places.of(*from), &places.of(*to)),
+            switch_payload(group, &places.former(*from), &places.of(*to)),
         ),
         EventKind::RoleChange {
             instance,

@@ -17,7 +17,7 @@ use crate::core::state::inherit::Heirs;
 use crate::core::state::{
     Applied, AppliedGroup, Command, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Outcome, Rejection, Rollout, State, Touched,
     bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, nodes, other_addresses,
-    planned, reads, restored, rollout, standing, users,
+    planned, reads, relocate, restored, rollout, standing, users,
 };
 
 /// Applies one committed entry. Total: refuses by value, never panics.
@@ -217,6 +217,7 @@ fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection>
             others,
         } => other_addresses::count_once(change.planned(*group, *on)?, change, *address, others)?,
         Command::Readdress { group, on, from, to } => hosts::readdress(change.idle(*group, *on)?, change, *from, *to)?,
+        Command::Relocate { groups } => relocate::apply(change, groups)?,
         Command::SetUser { name, rules } => users::set(change, name, rules)?,
         Command::DeleteUsers { names } => return users::delete(change, names),
     }
@@ -348,6 +349,7 @@ impl<'a> Change<'a> {
     /// Puts what is on record of the instances that join and leave a group back under a new version.
     pub(super) fn put_membership(&mut self, group: GroupId, mut membership: Membership) {
         membership.version = self.revision;
+        membership.forget_unused_names();
         self.touched.memberships.insert(group);
         self.changed = true;
         if membership.is_empty() {

@@ -16,6 +16,7 @@ use crate::core::model::{
 use crate::core::pools::PoolName;
 use crate::core::settings;
 use crate::core::state::fleet::REGIONS_LEVEL;
+use crate::core::state::relocate::{NAMES_LEVEL, Relocation};
 use crate::core::state::splits::SPLITS_LEVEL;
 use crate::core::state::{FleetChange, JOINED_LEVEL, JoinedChange, PlannedWorkChange, RolloutNews, SharedSetting};
 
@@ -87,6 +88,7 @@ impl Entry {
 /// | 5 | [`Group::histories`](crate::core::model::Group::histories); lost writes of two instances beside one switch; primaries in [`Group::given_up`](crate::core::model::Group::given_up); [`Entry::date`] |
 /// | 5 | [`PoolConfig::requests_per_second`](crate::core::pools::PoolConfig::requests_per_second) |
 /// | 5 | [`Command::RedisCluster`], [`Command::Joined`], [`PoolConfig::home`](crate::core::pools::PoolConfig::home) |
+/// | 6 | [`Command::Relocate`] |
 /// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](crate::core::model::Switch::to_run_id), `accept-loss-after-milliseconds` |
 pub const LEVEL: u32 = 6;
 /// From this level on nodes keep which members persist nothing, and which process a switch promoted.
@@ -304,7 +306,9 @@ pub enum Command {
         on: Revision,
         hosts: BTreeMap<Address, HostName>,
     },
-    /// A member that has a host name is found at another address.
+    /// Members get other addresses, or lose theirs, all or nothing.
+    Relocate { groups: Vec<Relocation> },
+    /// A member that has a host name is found at a free address. Proposed only until the cluster understands [`Self::Relocate`].
     Readdress {
         group: GroupId,
         /// Version planned on.
@@ -396,6 +400,7 @@ impl Command {
             Self::OpenSplit { .. } | Self::CompleteSplit { .. } => SPLITS_LEVEL,
             Self::RedisCluster { .. } => REDIS_CLUSTERS_LEVEL,
             Self::Joined(_) => JOINED_LEVEL,
+            Self::Relocate { .. } => NAMES_LEVEL,
             Self::ApplyFleet { change } => change.level(),
             Self::Planned { change } => change.level(),
             Self::Monitor { settings, .. } | Self::Set { settings, .. } | Self::Configure { settings, .. } => {

@@ -7,13 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use super::joined::{self, AppliedJoined, JOINED_LEVEL};
 use super::redis_clusters::{self, AppliedRedisCluster, REDIS_CLUSTERS_LEVEL};
-use crate::core::model::{Address, By, GroupName, OwnSettings, RedisClusterName, Revision, RunId, Setting, Timestamp};
+use crate::core::model::{
+    Address, By, GroupName, HostName, OwnSettings, RedisClusterName, Revision, RunId, Setting, Timestamp,
+};
 use crate::core::pools::{Pool, PoolConfig, PoolName, Split};
 use crate::core::settings;
 use crate::core::state::apply::Change;
 use crate::core::state::inherit::{Heirs, INHERITS};
 use crate::core::state::splits::SPLITS_LEVEL;
-use crate::core::state::{NewMembers, NewRollout, ReadZones, Rejection, groups, members, reads, rollout, splits};
+use crate::core::state::{
+    NAMES_LEVEL, NewMembers, NewRollout, ReadZones, Rejection, groups, hosts, members, reads, rollout, splits,
+};
 
 /// Everything that one `apply` changes. Each object has the revision that it was planned on, so that nothing is
 /// overwritten that changed since.
@@ -72,6 +76,7 @@ impl FleetChange {
         let splits = !self.splits.is_empty() || configs().any(|config| !config.parts.is_empty());
         let regions = self.file.as_ref().is_some_and(|file| !file.regions.is_empty());
         let least = match (limits, splits, regions) {
+            _ if self.applied.values().any(|applied| !applied.hosts.is_empty()) => NAMES_LEVEL,
             _ if !self.redis_clusters.is_empty() => REDIS_CLUSTERS_LEVEL,
             _ if !self.joined.is_empty() => JOINED_LEVEL,
             (true, ..) => POOL_LIMITS_LEVEL,
@@ -134,6 +139,9 @@ pub const BEGUN_SPLITS_LEVEL: u32 = 5;
 pub struct AppliedGroup {
     /// Its instances, in the order of the file.
     pub instances: Vec<Address>,
+    /// Those that the file gave by name. Their addresses here move with the members.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<Address, HostName>,
     #[serde(skip_serializing_if = "OwnSettings::is_empty")]
     pub own: OwnSettings,
     /// It is in mode `observe` because Sentinels watched it, and no file says so. Nodes of earlier versions do not keep this: they
@@ -235,12 +243,13 @@ pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(),
         splits::end_unwanted(change, name)?;
     }
     for (name, applied) in applied {
-        let group = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?;
+        let id = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?.id;
+        hosts::name_given(change, id, &applied.hosts);
         let applied = AppliedGroup {
             observed: applied.observed && change.level() >= OBSERVED_LEVEL,
             ..applied.clone()
         };
-        change.put_applied(group.id, applied);
+        change.put_applied(id, applied);
     }
     if let Some(file) = file {
         if change

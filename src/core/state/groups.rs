@@ -11,6 +11,7 @@ use crate::core::settings;
 use crate::core::state::apply::{Change, primary_of, replica_of};
 use crate::core::state::failover::switch;
 use crate::core::state::inherit::INHERITS;
+use crate::core::state::relocate::release_quarantined;
 use crate::core::state::{
     AppliedGroup, EVIDENCE_LEVEL, MemberFacts, NewGroup, Outcome, OwnChange, Rejection, ResetGroup,
 };
@@ -39,6 +40,7 @@ pub(super) fn monitor(
     if change.state.group_before_split(name.as_str()).is_some() {
         return Err(Rejection::DuplicateName);
     }
+    release_quarantined(change, wanted.address)?;
     let members = BTreeMap::from([(wanted.address, Member::default())]);
     let mut own = OwnSettings::default();
     own.settings.push(Setting::Quorum(wanted.quorum));
@@ -78,7 +80,7 @@ pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup)
     let applied = AppliedGroup {
         instances: wanted.instances.iter().map(|(address, _)| *address).collect(),
         own: wanted.own.clone(),
-        observed: false,
+        ..AppliedGroup::default()
     };
     change.put_applied(id, applied);
     Ok(())
@@ -121,6 +123,7 @@ fn form_anew(
         .applied(id)
         .map(|applied| applied.as_ref().clone())
         .unwrap_or_default();
+    applied.hosts.clear();
     applied.instances = wanted.instances.iter().map(|(address, _)| *address).collect();
     change.put_applied(id, applied);
     Ok(())

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::model::{Address, EventKind, Group, HostName};
-use crate::core::state::Rejection;
+use crate::core::model::{Address, EventKind, Group, GroupId, HostName, Place};
 use crate::core::state::apply::{Change, replica_of};
 use crate::core::state::failover::switch;
+use crate::core::state::{Rejection, State};
 
 /// Gives a host name to the member at its address. A name of another group stays there, and a name of another member is
-/// moved by [`readdress`] only.
+/// moved by [`readdress`] and [`relocate`](super::relocate) only.
 pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<Address, HostName>) {
     let before = group.clone();
     for (address, host) in hosts {
@@ -29,6 +29,49 @@ pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<A
     }
     if group != before {
         change.put(group);
+    }
+}
+
+/// Records the names by which an operator has given instances that are members, or join.
+pub(super) fn name_given(change: &mut Change<'_>, id: GroupId, hosts: &BTreeMap<Address, HostName>) {
+    let Some(before) = change.state.group(id).filter(|_| !hosts.is_empty()).cloned() else {
+        return;
+    };
+    let mut group = before.as_ref().clone();
+    hosts
+        .iter()
+        .for_each(|(address, host)| name_member(&mut group, *address, host));
+    if group != *before {
+        change.put(group);
+    }
+    if let Some(before) = change.state.membership(id).cloned() {
+        let mut membership = before.as_ref().clone();
+        let joining = hosts
+            .iter()
+            .filter(|(address, _)| before.joining.contains_key(*address));
+        membership
+            .hosts
+            .extend(joining.map(|(address, host)| (*address, host.clone())));
+        if membership != *before {
+            change.put_membership(id, membership);
+        }
+    }
+}
+
+/// Gives a name to a member that has none, unless another member has it.
+pub(super) fn name_member(group: &mut Group, address: Address, host: &HostName) {
+    if group.members.contains_key(&address) && group.member_named(host, address.port).is_none() {
+        group.hosts.entry(address).or_insert_with(|| host.clone());
+    }
+}
+
+impl State {
+    /// Why an instance that an operator has given by name has no address.
+    pub fn why_unresolved(&self, place: &Place) -> String {
+        match self.header().shared.resolve_hostnames {
+            true => format!("the host name of {place} does not resolve"),
+            false => format!("{place} has a host name, which needs: SENTINEL CONFIG SET resolve-hostnames yes"),
+        }
     }
 }
 

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::defects::{self, Mutation};
 use crate::core::model::{
-    Address, EventKind, FormerMember, Group, GroupId, Joining, Member, Membership, Revision, RunId,
+    Address, EventKind, FormerMember, Group, GroupId, HostName, Joining, Member, Membership, Revision, RunId,
 };
 use crate::core::state::apply::{Change, replica_of};
 use crate::core::state::splits::SPLITS_LEVEL;
-use crate::core::state::{Rejection, halves, splits};
+use crate::core::state::{NAMES_LEVEL, Rejection, halves, hosts, splits};
 
 /// A group that has so many instances keeps so many.
 const COPIES_MIN: usize = 2;
@@ -30,6 +30,9 @@ pub struct NewMembers {
     /// All members that are to leave.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub leaving: BTreeSet<Address>,
+    /// Host names by which instances were given.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<Address, HostName>,
 }
 
 /// A change of the instances of a group by plan. `on` is the version of the membership that a step was planned on.
@@ -86,6 +89,7 @@ impl MembersChange {
     pub(super) fn level(&self) -> u32 {
         match self {
             Self::TakeBack { .. } => halves::HALVES_LEVEL,
+            Self::Want(new) if !new.hosts.is_empty() => NAMES_LEVEL,
             _ => 3,
         }
     }
@@ -117,6 +121,9 @@ pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange
             }
             let mut group = group.as_ref().clone();
             group.members.insert(*address, member.as_ref().clone());
+            if let Some(host) = membership.hosts.get(address) {
+                hosts::name_member(&mut group, *address, host);
+            }
             change.tell(id, EventKind::Replica(replica_of(&group, *address)));
             change.put(group);
         }
@@ -124,6 +131,8 @@ pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange
             planned_on(on)?;
             let left = leave(change, &group, &membership, *address)?;
             membership.leaving.remove(address);
+            let host = group.hosts.get(address).filter(|_| change.level() >= NAMES_LEVEL);
+            membership.hosts.extend(host.map(|host| (*address, host.clone())));
             // Its former primary may go on listing it at another address.
             let others = group.other_addresses.iter().filter(|(_, its)| *its == address);
             let all = others.map(|(other, _)| *other).chain([*address]);
@@ -213,7 +222,9 @@ pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> 
             }
             change.put_membership(other, former);
         }
-        membership.left.remove(address);
+        if membership.left.remove(address).is_some() {
+            membership.hosts.remove(address);
+        }
     }
     let mut dropped = std::mem::replace(&mut membership.joining, new.joining.clone());
     dropped.retain(|address, _| !new.joining.contains_key(address));
@@ -222,6 +233,7 @@ pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> 
     membership.held = None;
     membership.since = change.now();
     change.put_membership(id, membership);
+    hosts::name_given(change, id, &new.hosts);
     Ok(())
 }
 

@@ -194,7 +194,7 @@ pub(super) fn part(
     let applied = AppliedGroup {
         instances: split.instances.clone(),
         own: split.own.clone(),
-        observed: false,
+        ..AppliedGroup::default()
     };
     change.put_applied(id, applied);
 
@@ -290,6 +290,7 @@ fn join_again(change: &mut Change<'_>, group: &Group, former: Address) -> Result
         on: membership.version,
         joining: membership.joining.clone(),
         leaving: membership.leaving.clone(),
+        ..NewMembers::default()
     };
     let joining = Joining {
         run_id,
@@ -335,6 +336,7 @@ pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(
             on: known.version,
             joining: known.joining.clone(),
             leaving: known.leaving.clone(),
+            ..NewMembers::default()
         };
         new.joining.retain(|address, _| !split.instances.contains(address));
         let instances = split

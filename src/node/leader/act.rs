@@ -4,7 +4,7 @@ use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::{self, JobDone, KeptScan};
 use crate::core::failover_planner::FoundHost;
 use crate::core::leadership::LeaderAction;
-use crate::core::model::{Address, Facts, Group, GroupId, HostName};
+use crate::core::model::{Address, Facts, Group, GroupId, Host};
 use crate::core::planned_work::{self, CleanOrder, Visit};
 use crate::core::state::{Command, Outcome};
 use crate::node::leader::leadership::Leader;
@@ -22,7 +22,7 @@ pub(super) struct Proposed {
 /// What came of looking for a host name.
 pub(super) struct Looked {
     group: GroupId,
-    host: HostName,
+    host: Host,
     port: u16,
     found: Result<FoundHost, String>,
 }
@@ -68,9 +68,9 @@ impl Leader {
                     port,
                     known,
                 } => {
-                    let (shared, term) = (self.shared.clone(), self.term);
+                    let shared = self.shared.clone();
                     self.lookups.push(Box::pin(async move {
-                        let found = conversations::look_for_host(shared.as_ref(), term, &group, &host, known).await;
+                        let found = conversations::look_for_host(shared.as_ref(), &group, (&host, port), known).await;
                         let group = group.id;
                         Looked {
                             group,

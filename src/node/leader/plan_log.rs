@@ -38,6 +38,19 @@ pub(super) fn proposal(group: &Group, command: &Command, now: Times) {
             let others = others.join(" ");
             info!(target: "cfgserver::control", group = %group.name, %address, others, "one process at several addresses");
         }
+        Command::Relocate { groups } => {
+            for (from, to) in groups.iter().flat_map(|relocation| &relocation.moves) {
+                let host = group.hosts.get(from).map(ToString::to_string).unwrap_or_default();
+                match to {
+                    Some(to) => {
+                        info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "found at another address");
+                    }
+                    None => {
+                        info!(target: "cfgserver::control", group = %group.name, host, address = %from, "address taken by another instance");
+                    }
+                }
+            }
+        }
         Command::Readdress { from, to, .. } => {
             let host = group.hosts.get(from).map(ToString::to_string).unwrap_or_default();
             info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "found at another address");

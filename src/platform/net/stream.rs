@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::ready::is_temporary;
 use super::session::Session;
 use super::socket::{self, TcpStream};
+use crate::core::model::Address;
 use crate::platform::tls::{TlsCheck, TlsClient, TlsFault};
 
 /// The first byte of every TLS connection. No request begins with it.
@@ -73,6 +74,10 @@ pub async fn connect(host_port: &str, limit: Duration) -> io::Result<Stream> {
 
 /// Like [`connect`], by TLS if `tls` is given. The handshake is part of the limit.
 pub async fn connect_by(tls: Option<&TlsClient>, host_port: &str, limit: Duration) -> io::Result<Stream> {
+    if host_port.parse().is_ok_and(Address::is_placeholder) {
+        // Another instance has taken the address of the member, so its process is gone, as behind a closed port.
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
     let Some(tls) = tls else {
         return connect(host_port, limit).await;
     };

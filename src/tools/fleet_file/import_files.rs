@@ -208,5 +208,6 @@ fn group(wanted: &WantedGroups, notes: &mut Vec<String>) -> Option<FleetGroup> {
     Some(FleetGroup {
         instances: addresses.collect(),
         own: settings.into(),
+        ..FleetGroup::default()
     })
 }

@@ -12,7 +12,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::table::{self, Entry, entries, text, texts};
 use crate::core::fleet::Fleet;
-use crate::core::model::{Address, GroupName, Network, NetworkError, OwnSettings, Setting};
+use crate::core::model::{self, Address, GroupName, Network, NetworkError, OwnSettings, Setting};
 use crate::core::redis_settings;
 use crate::core::settings::{INHERIT, Kind};
 use crate::core::text as encoding;
@@ -355,17 +355,17 @@ impl Reader {
         }
     }
 
-    fn instances(&mut self, source: &Source<'_>, at: usize, group: &GroupName, instances: Vec<Address>) {
-        for address in &instances {
+    fn instances(&mut self, source: &Source<'_>, at: usize, group: &GroupName, instances: Vec<model::Place>) {
+        for instance in &instances {
             let own = (group.clone(), source.name.to_owned(), source.line(at));
-            if let Some((other, file, line)) = self.owners.insert(*address, own) {
-                let fault = format!("{address} is an instance of {other} already ({file}:{line})");
+            if let Some((other, file, line)) = self.owners.insert(instance.address, own) {
+                let fault = format!("{instance} is an instance of {other} already ({file}:{line})");
                 self.fault(source, at, fault);
             }
         }
         let known = self.parsed.fleet.groups.entry(group.clone()).or_default();
         if known.instances.is_empty() {
-            known.instances = instances;
+            known.set_places(instances);
         }
         self.put_group(source, at, group);
     }
@@ -391,7 +391,7 @@ impl Reader {
         for entry in entries(group) {
             self.once(source, &entry, &mut given);
             match entry.option.as_str() {
-                "instances" => match table::addresses(entry.value) {
+                "instances" => match table::places(entry.value) {
                     Ok(instances) => self.instances(source, entry.at, &name, instances),
                     Err(fault) => self.fault(source, entry.at, format!("instances: {fault}")),
                 },

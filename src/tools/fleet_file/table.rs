@@ -6,7 +6,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use crate::core::fleet::may_be_in_file;
-use crate::core::model::{Address, Setting};
+use crate::core::model::{Address, Place, Setting};
 use crate::core::settings::{self, Kind, Row, TABLE};
 use crate::platform::secret::Secret;
 
@@ -88,22 +88,26 @@ pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
     }
 }
 
-/// Instances: `IP:PORT`.
-pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
-    let address = |text: String| {
-        text.parse::<Address>().map_err(|_| {
-            let host = text.rsplit_once(':').map(|(host, _)| host).unwrap_or_default();
-            match host.contains(|letter: char| letter.is_ascii_alphabetic()) && !host.contains(':') {
-                true => format!("'{text}' has a host name: write the IP address"),
-                false => format!("'{text}' is not IP:PORT"),
-            }
-        })
+/// Instances of a group: `IP:PORT` or `NAME:PORT`.
+pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Place>, String> {
+    let place = |text: String| {
+        text.parse()
+            .map_err(|_| format!("'{text}' is not IP:PORT or NAME:PORT"))
     };
-    let addresses: Vec<Address> = texts(value)?.into_iter().map(address).collect::<Result<_, String>>()?;
-    match addresses.is_empty() {
+    let places: Vec<Place> = texts(value)?.into_iter().map(place).collect::<Result<_, String>>()?;
+    match places.is_empty() {
         true => Err("expected at least one instance, as \"IP:PORT\"".to_owned()),
-        false => Ok(addresses),
+        false => Ok(places),
     }
+}
+
+/// Nodes of a Redis Cluster: `IP:PORT`.
+pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
+    let address = |place: Place| match place.host {
+        Some(_) => Err(format!("'{place}' has a host name: write the IP address")),
+        None => Ok(place.address),
+    };
+    places(value)?.into_iter().map(address).collect()
 }
 
 /// The settings that the file may have, for "did you mean".

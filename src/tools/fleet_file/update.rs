@@ -24,7 +24,7 @@ use crate::core::model::{GroupName, OwnSettings};
 use crate::core::pools::{ClientRange, PoolConfig, PoolName, PoolServer};
 use crate::core::redis_settings;
 use document::Document;
-use edit::{Entry, arrange, arrange_sections, find, find_mut, keys, remove, set, set_addresses};
+use edit::{Entry, arrange, arrange_sections, find, find_mut, keys, remove, set, set_places};
 pub use save::update_files;
 
 /// The files that have to change, with their new content. `parsed` is what they say, `wanted` what they have to say.
@@ -314,18 +314,18 @@ impl<'a> Editor<'a> {
     }
 
     fn new_server(&self, pool: &PoolConfig, server: &PoolServer) -> String {
-        let instances = self.inline.get(&server.group).copied();
-        one_server(server, pool.parts.get(&server.name), instances)
+        let group = self.inline.get(&server.group).copied();
+        one_server(server, pool.parts.get(&server.name), group)
     }
 }
 
 /// Changes the instances where they stand: in the section of a group, or with a server.
 fn instances(item: &mut Item, file: &FleetGroup, wanted: &FleetGroup) {
-    if file.instances == wanted.instances {
+    if file.places() == wanted.places() {
         return;
     }
     if let Some(list) = find_mut(item, "instances") {
-        set_addresses(list, &wanted.instances);
+        set_places(list, &wanted.places());
     }
 }
 

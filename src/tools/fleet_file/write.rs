@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::core::fleet::Fleet;
+use crate::core::fleet::{Fleet, FleetGroup};
 use crate::core::model::{
-    Address, GroupConfig, GroupName, OwnSettings, RedisClusterConfig, RedisClusterName, Timestamp, is_default,
+    GroupConfig, GroupName, OwnSettings, RedisClusterConfig, RedisClusterName, Timestamp, is_default,
 };
 use crate::core::pools::{PoolConfig, PoolName, PoolServer, ServerName};
 use crate::core::redis_settings;
@@ -61,7 +61,7 @@ pub(super) fn joined_pools(pools: &[PoolName; 2]) -> String {
 }
 
 /// The groups that stand with their server, with their instances.
-pub(super) type Inline<'a> = BTreeMap<&'a GroupName, &'a [Address]>;
+pub(super) type Inline<'a> = BTreeMap<&'a GroupName, &'a FleetGroup>;
 
 /// The new groups that stand with a new server. `known` is what the files have.
 pub(super) fn new_inline_groups<'a>(fleet: &'a Fleet, known: &Fleet) -> Inline<'a> {
@@ -126,12 +126,8 @@ fn put_pool(text: &mut String, fleet: &Fleet, name: &PoolName, inline: &Inline<'
     }
     text.push_str("servers = [\n");
     for server in &pool.servers {
-        let instances = inline.get(&server.group).copied();
-        _ = writeln!(
-            text,
-            "  {},",
-            one_server(server, pool.parts.get(&server.name), instances)
-        );
+        let group = inline.get(&server.group).copied();
+        _ = writeln!(text, "  {},", one_server(server, pool.parts.get(&server.name), group));
     }
     text.push_str("]\n");
     let section = format!("pools.{}", key(name.as_str()));
@@ -145,7 +141,7 @@ fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &Values
     let Some(group) = fleet.groups.get(name) else { return };
     _ = writeln!(text, "\n[groups.{}]", key(name.as_str()));
     if !group.instances.is_empty() {
-        _ = writeln!(text, "instances = {}", list(&group.instances));
+        _ = writeln!(text, "instances = {}", list(&group.places()));
     }
     put_values(text, &values(&group.own), common);
     put_redis(text, &format!("groups.{}", key(name.as_str())), &group.own);
@@ -225,20 +221,20 @@ fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, commo
             let is_named_after = name.group_of(&server.name).as_ref() == Ok(&server.group);
             let has_own = own[&server.group] != *common || !group.own.redis.is_empty();
             if is_named_after && users[&server.group] == 1 && !has_own {
-                inline.insert(&server.group, group.instances.as_slice());
+                inline.insert(&server.group, group);
             }
         }
     }
     inline
 }
 
-pub(super) fn one_server(server: &PoolServer, part_of: Option<&ServerName>, instances: Option<&[Address]>) -> String {
+pub(super) fn one_server(server: &PoolServer, part_of: Option<&ServerName>, group: Option<&FleetGroup>) -> String {
     let mut text = format!("{{ name = {}, ", quoted(server.name.as_str()));
     if let Some(whole) = part_of {
         _ = write!(text, "part-of = {}, ", quoted(whole.as_str()));
     }
-    _ = match instances {
-        Some(instances) => write!(text, "instances = {}", list(instances)),
+    _ = match group {
+        Some(group) => write!(text, "instances = {}", list(&group.places())),
         None => write!(text, "group = {}", quoted(server.group.as_str())),
     };
     if server.weight != 1 {

@@ -44,9 +44,9 @@ pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
         let (Ok(name), Ok(shown)) = (GroupName::new(&name), GroupName::new(&group.name)) else {
             continue;
         };
-        let instances = address.into_iter().collect();
-        let own = settings.into();
-        wanted.groups.insert(name.clone(), FleetGroup { instances, own });
+        wanted
+            .groups
+            .insert(name.clone(), FleetGroup::new(address.map(Into::into), settings.into()));
         asked_as.insert(name, shown);
     }
     if wanted.groups.is_empty() {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::groups::group;
-use super::values::{header, name, run_id, v4, v6};
+use super::values::{header, host, name, run_id, v4, v6};
 use crate::core::fleet::{Fleet, FleetGroup, FleetRequest};
 use crate::core::model::{Group, GroupOwn, OwnSettings, ReadOverride, Setting, Timestamp};
 use crate::core::pools::{Pool, PoolConfig, PoolName, PoolServer, Rights, ServerName};
 use crate::core::proxies::{ProxyReport, ProxyRequest, ProxyState, SeenProxy};
 use crate::core::ring::{Distribution, HashTag, KeyHash, Rules};
 use crate::core::state::{
-    AppliedFile, AppliedGroup, Command, FleetChange, Header, NewGroup, OwnChange, PoolChange, State,
+    AppliedFile, AppliedGroup, Command, FleetChange, Header, NewGroup, OwnChange, PoolChange, State, read_whole,
 };
 use crate::golden::Book;
 
@@ -145,6 +145,7 @@ fn applied_group() -> AppliedGroup {
         instances: vec![v4(1), v6()],
         own: own_settings(),
         observed: true,
+        ..AppliedGroup::default()
     }
 }
 
@@ -202,7 +203,10 @@ pub(super) fn request() -> FleetRequest {
             zones: applied_file().zones,
             regions: applied_file().regions,
             pools: BTreeMap::from([(pool().name, pool_config())]),
-            groups: BTreeMap::from([(name("orders"), FleetGroup { instances, own })]),
+            groups: BTreeMap::from([(
+                name("orders"),
+                FleetGroup::new(instances.into_iter().map(Into::into), own),
+            )]),
             defaults: own_settings(),
             pool_settings: BTreeMap::from([(pool().name, own_settings())]),
             redis_clusters: BTreeMap::new(),
@@ -279,5 +283,19 @@ fn records_of_pools_keep_their_bytes() {
         book.bytes(&format!("{name}, key"), key);
         book.record(name, 0, value, again);
     }
+    let named = AppliedGroup {
+        hosts: BTreeMap::from([(v4(1), host())]),
+        ..applied_group()
+    };
+    let again = |bytes: &[u8]| {
+        let applied: AppliedGroup = read_whole(bytes).map_err(std::io::Error::other)?;
+        Ok(rmp_serde::to_vec_named(&applied).unwrap())
+    };
+    book.record(
+        "applied with a host name",
+        0,
+        &rmp_serde::to_vec_named(&named).unwrap(),
+        again,
+    );
     book.close();
 }

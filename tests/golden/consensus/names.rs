@@ -36,6 +36,7 @@ pub(super) fn command_name(command: &Command) -> &'static str {
         Command::Stand { .. } => "stand",
         Command::CountOnce { .. } => "count once",
         Command::Readdress { .. } => "readdress",
+        Command::Relocate { .. } => "relocate",
         Command::SetUser { .. } => "set user",
         Command::DeleteUsers { .. } => "delete users",
         Command::ApplyFleet { .. } => "apply fleet",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::values::{header, name, run_id, v4, v6};
+use super::values::{header, host, name, run_id, v4, v6};
 use crate::core::model::{
     Drain, DrainStage, FailoverRegion, FormerMember, GroupId, Joining, Membership, PlannedWork, PrimaryWish,
     ReplicasListed, Setting, TakenPrimary, Takeover, Timestamp,
@@ -86,6 +86,7 @@ fn members_commands() -> Vec<Command> {
         on,
         joining: BTreeMap::from([(address, joining())]),
         leaving: BTreeSet::from([v4(1)]),
+        ..NewMembers::default()
     };
     let changes = vec![
         MembersChange::Want(new.clone()),
@@ -137,6 +138,7 @@ fn membership() -> Membership {
         leaving: BTreeSet::from([v4(1)]),
         held: Some("two copies broke off".into()),
         left: BTreeMap::from([(v4(3), former)]),
+        ..Membership::default()
     }
 }
 
@@ -148,6 +150,11 @@ fn records_of_instances_that_join_and_leave_keep_their_bytes() {
         Ok(rmp_serde::to_vec_named(&membership).unwrap())
     };
     book.record("membership", 0, &rmp_serde::to_vec_named(&membership()).unwrap(), again);
+    let named = Membership {
+        hosts: BTreeMap::from([(v4(2), host())]),
+        ..membership()
+    };
+    book.record("with a host name", 0, &rmp_serde::to_vec_named(&named).unwrap(), again);
     book.close();
 }
 
@@ -163,6 +170,7 @@ pub(super) fn requests() -> [PlannedRequest; 5] {
     let members = MembersRequest {
         group: name("orders"),
         address: v4(2),
+        host: None,
         wish: MemberWish::JoinAndDiscard,
     };
     let switch = SwitchRequest {

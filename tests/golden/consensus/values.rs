@@ -9,7 +9,9 @@ use crate::core::model::{
     Address, Automatic, ClusterId, FailoverKind, Fault, GroupId, GroupName, HostName, Identity, Lineage, Member, Mode,
     MyId, Node, NodeRole, PlannedWork, ReconfStep, RunId, Setting, Standing, Timestamp,
 };
-use crate::core::state::{Announced, Command, Entry, Header, ResetGroup, SharedSetting, SharedSettings, SwitchProof};
+use crate::core::state::{
+    Announced, Command, Entry, Header, Relocation, ResetGroup, SharedSetting, SharedSettings, SwitchProof,
+};
 
 pub(super) fn log_id(index: u64) -> LogId {
     LogId {
@@ -312,6 +314,13 @@ pub(super) fn commands() -> Vec<Command> {
             on,
             from: v4(2),
             to: v4(3),
+        },
+        Command::Relocate {
+            groups: vec![Relocation {
+                group,
+                on,
+                moves: BTreeMap::from([(v4(2), Some(v4(3))), (v4(3), None)]),
+            }],
         },
         Command::Prove { group, on },
         Command::Stand {

@@ -8,11 +8,12 @@ use std::time::Duration;
 use cfgserver::cluster::consensus::Leadership;
 use cfgserver::core::api::{WriteError, WriteReply};
 use cfgserver::core::conversations::{
-    InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks,
+    InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
 };
 use cfgserver::core::failover_planner::Order;
 use cfgserver::core::leadership::Others;
 use cfgserver::core::model::{Address, By, Facts, GroupName, HostName, InstanceLogin, NodeId, RunId, Setting, Term};
+use cfgserver::core::resp::{Reply, request};
 use cfgserver::core::state::Command;
 use cfgserver::node::leader::{Names, Proposals};
 use futures_util::future::BoxFuture;
@@ -106,6 +107,24 @@ struct Connection {
 }
 
 impl OrderLinks for Links {
+    /// Replies to a lone INFO with the process and its role.
+    fn ask(
+        &self,
+        to: InstanceLogin,
+        requests: Vec<Request>,
+        _limit: Duration,
+    ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
+        let facts = self.0.facts(to.address).filter(|_| requests == [request(["INFO"])]);
+        let info = facts.map(|facts| {
+            let role = if facts.primary.is_some() { "slave" } else { "master" };
+            Reply::bulk(format!(
+                "run_id:{}\r\nrole:{role}\r\n",
+                facts.run_id.as_str().replace('-', "")
+            ))
+        });
+        Box::pin(async { Ok(info.into_iter().collect()) })
+    }
+
     fn others(&self, _to: InstanceLogin, _limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {
         let others = Others::in_list(lock(&self.0.clients).as_bytes(), &self.0.board.state().own_cluster());
         Box::pin(async move { Ok(others) })

@@ -171,8 +171,8 @@ fn a_fault_has_its_line_and_what_to_write_instead() {
         ),
         (
             "10.2.0.1:6402",
-            "redis-1:6402",
-            "fleet.toml:18: instances: 'redis-1:6402' has a host name",
+            "redis-1",
+            "fleet.toml:18: instances: 'redis-1' is not IP:PORT or NAME:PORT",
         ),
         (
             "10.2.0.1:6402",

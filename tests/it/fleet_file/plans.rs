@@ -436,6 +436,7 @@ fn a_file_that_has_the_changes_of_others_is_no_conflict() {
         on: 0,
         joining: BTreeMap::new(),
         leaving: BTreeSet::from([second]),
+        ..NewMembers::default()
     });
     let group = group.id;
     cluster.done(Command::Planned {

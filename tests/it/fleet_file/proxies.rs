@@ -37,7 +37,7 @@ fn known() -> Known {
     let instances = ["10.2.0.1:6401", "10.1.0.1:6401"].map(|text| text.parse().unwrap());
     let group = FleetGroup {
         instances: instances.to_vec(),
-        own: Default::default(),
+        ..FleetGroup::default()
     };
     let mut cluster = Fleet::default();
     cluster.groups.insert(GroupName::new("shard-1").unwrap(), group);
@@ -82,7 +82,7 @@ fn groups_of_a_sentinel_conf_need_no_pool() {
     let mut known = known();
     let instance = |text: &str| FleetGroup {
         instances: vec![text.parse().unwrap()],
-        own: Default::default(),
+        ..FleetGroup::default()
     };
     // The last one is in the cluster by another name.
     for (name, address) in [("orders", "10.3.0.1:6379"), ("former", "10.2.0.1:6401")] {

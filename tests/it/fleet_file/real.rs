@@ -231,3 +231,40 @@ fn an_earlier_file_is_planned_like_any_other_and_applied_by_a_word_that_is_known
     let (code, planned) = operator.run(&["plan", "--allow-revert"], &with(3_000));
     assert!(code == 0 && planned.contains(" is as "), "{planned}");
 }
+
+#[test]
+fn instances_are_named_in_the_file_in_the_export_and_in_commands() {
+    let Some(lab) = Lab::open() else { return };
+    let node = Node::alone(&lab);
+    let operator = Operator { lab: &lab, node: &node };
+    let instances = [(); 3].map(|()| Redis::start(&lab, &[]));
+    let [first, second, third] = instances.each_ref().map(|one| format!("localhost:{}", one.port));
+    let text = format!("[defaults]\nquorum = 1\n[groups.shop]\ninstances = [\"{first}\", \"{second}\"]\n");
+    let (code, refused) = operator.run(&["plan"], &text);
+    assert!(code == 1 && refused.contains("resolve-hostnames yes"), "{refused}");
+    assert!(
+        node.call(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"])
+            .is_ok()
+    );
+    node.apply_fleet(&text);
+    let exports = |instances: &[&String]| {
+        let wanted = format!("instances = {instances:?}");
+        wait_until(&wanted, SOON, || operator.export().contains(&wanted));
+    };
+    exports(&[&first, &second]);
+    let (code, plan) = operator.run(&["plan"], &operator.export());
+    assert_eq!(code, 0, "{plan}");
+
+    assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    let added = node.call(&["CFG", "REPLICA", "ADD", "shop", &third]);
+    assert!(added.is_ok(), "{added}");
+    exports(&[&first, &second, &third]);
+    wait_until("the failover to a name is accepted", SOON, || {
+        node.call(&["SENTINEL", "FAILOVER", "shop", "TO", &third]).is_ok()
+    });
+    wait_until("it is the primary", SOON, || {
+        node.primary_of("shop") == instances[2].port
+    });
+    assert!(node.call(&["CFG", "REPLICA", "REMOVE", "shop", &second]).is_ok());
+    exports(&[&first, &third]);
+}

@@ -117,7 +117,7 @@ fn cluster(pool: &str, group: &str, instances: &[&str]) -> Known {
     let name = GroupName::new(group).unwrap();
     let group = FleetGroup {
         instances: instances.iter().map(|address| address.parse().unwrap()).collect(),
-        own: Default::default(),
+        ..FleetGroup::default()
     };
     cluster.groups.insert(name.clone(), group);
     let text = format!("{pool}:\n  redis: true\n  servers:\n   - {}:1 shard1\n", instances[0]);

@@ -1,8 +1,11 @@
 //! Members that have host names: who they are, and where.
 
 use cfgserver::core::model::{GroupId, HostName, Naming, ReconfStep};
+use cfgserver::core::state::{AppliedGroup, FleetChange, Happened, LEVEL, Relocation, SwitchKind};
 
 use super::*;
+
+type Move = (u8, Option<u8>);
 
 fn host(text: &str) -> HostName {
     HostName::new(text).unwrap()
@@ -51,6 +54,18 @@ impl TestedState {
         let (group, on) = self.version();
         let (from, to) = (away(from), away(to));
         Command::Readdress { group, on, from, to }
+    }
+
+    /// Moves of the members of groups, each from one instance number to another or to none.
+    fn relocate(&self, groups: &[(&str, &[Move])]) -> Command {
+        let relocation = |(name, moves): &(&str, &[Move])| Relocation {
+            group: self.group(name).id,
+            on: self.group(name).version,
+            moves: moves.iter().map(|(from, to)| (away(*from), to.map(away))).collect(),
+        };
+        Command::Relocate {
+            groups: groups.iter().map(relocation).collect(),
+        }
     }
 }
 
@@ -189,4 +204,94 @@ fn who_is_forgotten_has_no_name_left() {
         groups: vec![ResetGroup { group, on, forget }],
     });
     assert_eq!(world.group("g").hosts.keys().copied().collect::<Vec<_>>(), [away(1)]);
+}
+
+#[test]
+fn members_exchange_addresses_in_one_entry_and_keep_their_records() {
+    let mut world = TestedState::with_names();
+    world.done(Command::Raise { level: LEVEL });
+    world.done(world.relocate(&[("g", &[(1, Some(2)), (2, Some(1))])]));
+    let group = world.group("g");
+    assert_eq!((group.primary, &group.hosts[&away(2)]), (away(2), &host("a")));
+    assert_eq!(
+        (&group.members[&away(1)], &group.members[&away(2)]),
+        (&member(2), &member(1))
+    );
+    let record = world.state.history().get(world.state.revision()).unwrap();
+    assert!(matches!(&record.what, Happened::Switched(switched) if switched.kind == SwitchKind::Readdressed));
+}
+
+#[test]
+fn an_address_is_claimed_only_together_with_the_move_of_its_holder() {
+    let mut world = TestedState::with_names();
+    world.done(monitor_named("other", away(6), "e"));
+    let alone = world.relocate(&[("g", &[(2, Some(6))])]);
+    assert_eq!(world.refused(alone), Rejection::AddressTaken(name("other")));
+    for invalid in [&[(1, Some(9)), (2, Some(9))][..], &[(3, Some(9))], &[(6, None)]] {
+        assert_eq!(world.refused(world.relocate(&[("g", invalid)])), Rejection::Invalid);
+    }
+    world.done(world.relocate(&[("g", &[(2, Some(6)), (3, None)]), ("other", &[(6, None)])]));
+    let (group, other) = (world.group("g"), world.group("other"));
+    assert_eq!(Vec::from_iter(group.members.keys().copied()), [away(1), away(6)]);
+    assert_eq!(world.state.group_at(away(6)).unwrap().id, group.id);
+    assert!(other.primary.is_placeholder());
+    assert_eq!(other.member_named(&host("e"), 1), Some(other.primary));
+}
+
+#[test]
+fn a_failover_completes_after_its_primary_and_its_candidate_have_moved() {
+    let mut world = TestedState::with_names();
+    let (group, on) = world.version();
+    world.done(Command::OpenFailover {
+        group,
+        on,
+        kind: FailoverKind::Automatic,
+        votes: 2,
+        silent_ms: None,
+        candidate: away(2),
+        run_id: run_id(2),
+    });
+    world.done(world.relocate(&[("g", &[(1, None), (2, Some(1))])]));
+    world.done(world.complete(2));
+    let group = world.group("g");
+    assert_eq!((group.primary, &group.hosts[&away(1)]), (away(1), &host("b")));
+    assert_eq!(Vec::from_iter(group.switches.iter().map(|switch| switch.epoch)), [2, 3]);
+}
+
+#[test]
+fn a_quarantined_replica_yields_its_address_to_a_monitor() {
+    let mut world = TestedState::with_names();
+    let (group, on) = world.version();
+    let mut quarantined = member(3);
+    quarantined.quarantine = Some("is a master, and was never seen as a replica of this group".into());
+    let members = BTreeMap::from([(away(3), quarantined)]);
+    world.done(Command::Learn { group, on, members });
+    let taken = Rejection::AddressTaken(name("g"));
+    assert_eq!(
+        world.refused(monitor_named("other", away(3), "e")),
+        taken,
+        "older nodes refuse it"
+    );
+    world.done(Command::Raise { level: LEVEL });
+    assert_eq!(world.refused(monitor_named("other", away(2), "e")), taken);
+    world.done(monitor_named("other", away(3), "e"));
+    assert!(!world.group("g").has_address(away(3)));
+}
+
+#[test]
+fn the_last_apply_follows_the_instances_that_its_file_gave_by_name() {
+    let mut world = TestedState::with_names();
+    let applied = |instances: [u8; 3]| AppliedGroup {
+        instances: instances.map(away).into(),
+        hosts: BTreeMap::from([(away(instances[2]), host("c"))]),
+        ..AppliedGroup::default()
+    };
+    let change = Box::new(FleetChange {
+        applied: BTreeMap::from([(name("g"), applied([1, 2, 3]))]),
+        ..FleetChange::default()
+    });
+    world.done(Command::ApplyFleet { change });
+    assert_eq!(world.group("g").member_named(&host("c"), 1), Some(away(3)));
+    world.done(world.relocate(&[("g", &[(2, Some(8)), (3, Some(9))])]));
+    assert_eq!(**world.state.applied(world.group("g").id).unwrap(), applied([1, 2, 9]));
 }

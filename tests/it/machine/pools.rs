@@ -360,7 +360,7 @@ fn an_apply_is_done_as_a_whole_or_not_at_all() {
     let applied = AppliedGroup {
         instances: vec![at(11), at(12), at(13)],
         own: vec![Setting::DownAfterMs(3_000)].into(),
-        observed: false,
+        ..AppliedGroup::default()
     };
     assert_eq!(world.state.applied(group.id).unwrap().as_ref(), &applied);
     assert_eq!(world.refused(command(all)), Rejection::Moved, "a second time");

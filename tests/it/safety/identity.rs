@@ -15,9 +15,9 @@ fn an_address_that_another_group_got_is_quarantined_and_its_data_stays() {
     let (mut cluster, mut group, subscribers) = scene(&world, 2, 1_000);
     let other = Group::start(&world, "beta", 1);
     cluster.monitor(&other, 1_000);
-    let (ours, theirs) = (group.members[0].port, other.members[0].port);
+    let (ours, theirs) = (group.members[0].port, other.members[1].port);
     let reused = group.members[2].port;
-    // The replica is gone, and a new replica of the other group has its address.
+    // The replica is gone, and its address has a replica of the other group's replica. That group's primary does not list it.
     group.at(reused).kill();
     let file = world.folder().join(format!("redis-{reused}/redis.conf"));
     let text = fs::read_to_string(&file).unwrap();

@@ -9,7 +9,7 @@ use cfgserver::core::failover_planner::{
     self, Action, FailoverOptions, FoundHost, LinkFault, Memory, Order, OrderFault, Scene,
 };
 use cfgserver::core::model::{
-    Address, Facts, Group, GroupId, HostName, Instant, Node, NodeId, RunId, Sighting, Times, Timestamp,
+    Address, Facts, Group, GroupId, Host, HostName, Instant, Node, NodeId, RunId, Sighting, Times, Timestamp,
 };
 use cfgserver::core::state::{self, Command, Entry, LEVEL, Outcome, State};
 
@@ -31,7 +31,7 @@ enum Pending {
     InfoRead(GroupId, Address),
     Ordered(GroupId, Address, RunId, Order),
     Answered(GroupId, Address, Box<Result<Option<Facts>, OrderFault>>),
-    Looked(GroupId, HostName, u16, Option<Address>),
+    Looked(GroupId, Host, u16, Option<Address>),
 }
 
 pub(super) struct FakeCluster {
@@ -243,10 +243,7 @@ impl FakeCluster {
             }
             Pending::Ordered(group, address, run_id, order) => self.ordered(group, address, &run_id, order),
             Pending::Looked(group, host, port, known) => {
-                let found = self.hosts.get(&host).map(|ip| FoundHost {
-                    ips: vec![*ip],
-                    there: self.instance_at(*ip, known),
-                });
+                let found = self.find(&host, port, known);
                 self.memories.entry(group).or_default().looked(&host, port, found, now);
                 self.dirty.insert(group);
             }
@@ -270,11 +267,17 @@ impl FakeCluster {
         })
     }
 
-    /// The instance at the address of a host name, if the member is recorded elsewhere.
-    fn instance_at(&self, ip: IpAddr, known: Option<Address>) -> Option<(Address, Facts)> {
-        let known = known.filter(|known| known.ip != ip)?;
-        let address = Address { ip, ..known };
-        Some((address, self.read_on_link(address).ok()?))
+    /// The address of a host, with the instance there unless it is the one on record.
+    fn find(&self, host: &Host, port: u16, known: Option<Address>) -> Option<FoundHost> {
+        let ip = match host {
+            Host::Name(name) => *self.hosts.get(name)?,
+            Host::Ip(ip) => *ip,
+        };
+        let is_asked = matches!(host, Host::Ip(_)) || known.is_some_and(|known| known.ip != ip);
+        let address = Address { ip, port };
+        let facts = self.read_on_link(address).ok().filter(|_| is_asked);
+        let there = facts.map(|facts| (address, facts));
+        Some(FoundHost { ips: vec![ip], there })
     }
 
     fn committed(&mut self, group: GroupId, command: &Command) {

@@ -89,6 +89,13 @@ pub(super) fn command(names: &Names, command: &Command) -> String {
             let others: Vec<String> = others.iter().map(|other| name(names, *other)).collect();
             format!("count {} once, with {}", name(names, *address), others.join(", "))
         }
+        Command::Relocate { groups } => {
+            let each = groups.iter().flat_map(|group| &group.moves).map(|(from, to)| {
+                let to = to.map_or("nowhere".to_owned(), |to| to.ip.to_string());
+                format!("{} to {to}", from.ip)
+            });
+            format!("relocate {}", each.collect::<Vec<_>>().join(", "))
+        }
         Command::Readdress { from, to, .. } => {
             format!("readdress {} to {}", name(names, *from), name(names, *to))
         }

@@ -7,7 +7,7 @@
 //! tick MS | kill A | hang A | resume A | restart A [empty | saved OFFSET|none KEYS] [of B | alone] | write A N [keys N] | flush A
 //! stuck A yes|no | loading A yes|no | cannot-save A yes|no | priority A N | refuse A TEXT | drop A | slaveof A B|none [by-name]
 //! held-up-for A B | evicts-above A N | full-sync A: one that never ends
-//! names | name A HOST | announce A HOST | dns HOST A|none | move A PLACE: host names, and another address for A
+//! names | name A HOST | announce A HOST | dns HOST A|none | move A PLACE | swap A B: host names, and other addresses
 //! listed A PLACE [silent]: its primary lists A there, and A answers there, too, or does not
 //! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G | next G
 //! ```
@@ -49,6 +49,12 @@ pub(super) fn run(cluster: &mut FakeCluster, line: &str) {
             cluster.hosts.insert(HostName::new(host).unwrap(), ip);
         }
         ["move", name, place] => move_server(cluster, name, address(place)),
+        ["swap", one, other] => {
+            let (first, second) = (cluster.server(one).address, cluster.server(other).address);
+            move_server(cluster, one, address("~"));
+            move_server(cluster, other, first);
+            move_server(cluster, one, second);
+        }
         ["set", name, "failover", "off", "for", ms] => {
             let end = Timestamp(cluster.wall().0 + number::<u64>(ms));
             put(cluster, name, Setting::Automatic(Automatic::OffUntil(end)));
@@ -282,6 +288,10 @@ fn show(cluster: &mut FakeCluster, name: &str) {
         failover.unwrap_or_default(),
     ));
     for (address, member) in &group.members {
+        if address.is_placeholder() {
+            cluster.print(format!("  {} has no address", group.hosts[address]));
+            continue;
+        }
         let server = cluster.at(*address).cloned();
         let real = server.map_or_else(String::new, |server| {
             let role = match server.follows {

@@ -15,10 +15,10 @@ use std::task::{Poll, Waker};
 
 use cfgserver_core::core::api::{WriteError, WriteReply};
 use cfgserver_core::core::conversations::{self, JobDone, KeptScan};
-use cfgserver_core::core::failover_planner::OrderFault;
+use cfgserver_core::core::failover_planner::{FoundHost, OrderFault};
 use cfgserver_core::core::fleet::FleetRequest;
 use cfgserver_core::core::leadership::{ConnectionId, Job, News};
-use cfgserver_core::core::model::{Address, Facts, Group, GroupId, Instant, NodeId, Term};
+use cfgserver_core::core::model::{Address, Facts, Group, GroupId, Host, Instant, NodeId, Term};
 use cfgserver_core::core::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
 use futures_util::future::BoxFuture;
 
@@ -58,6 +58,7 @@ enum Done {
     Replied(Result<WriteReply, WriteError>),
     Worked(JobDone),
     Visited(Address, Result<Facts, String>),
+    Looked(GroupId, (Host, u16), Option<FoundHost>),
     Cleaned(CleanOrder, Result<Cleaned, String>, KeptScan),
     Over,
 }
@@ -133,6 +134,21 @@ impl Node {
             Box::pin(async move {
                 let result = conversations::visit(&*context, term, &visit).await;
                 Done::Visited(visit.address, result)
+            })
+        });
+    }
+
+    pub(super) fn look_for_host(
+        &mut self,
+        core: &mut Core,
+        group: Arc<Group>,
+        place: (Host, u16),
+        known: Option<Address>,
+    ) {
+        self.converse(core, None, Purpose::Other, |context| {
+            Box::pin(async move {
+                let found = conversations::look_for_host(&*context, &group, (&place.0, place.1), known).await;
+                Done::Looked(group.id, place, found.ok())
             })
         });
     }
@@ -265,6 +281,7 @@ impl Node {
                 leader.engine.done(id, news, owner, now);
                 self.leader_acts(core);
             }
+            Done::Looked(group, (host, port), found) => _ = leader.engine.looked(group, &host, port, found, now),
             Done::Visited(address, result) => leader.engine.visited(address, result, now),
             Done::Cleaned(order, result, kept) => {
                 if matches!(&result, Ok(part) if part.next.is_some()) {

@@ -274,7 +274,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|reads",
-        usage: "<group> [<ip:port> (on|off|auto) [FOR <time>] [REASON <text>]]",
+        usage: "<group> [<host:port> (on|off|auto) [FOR <time>] [REASON <text>]]",
         summary: "Which replicas of a group may serve reads, and what an operator has decided about them.",
         since: "0.2.0",
         changes: reads::changes,
@@ -305,7 +305,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     Spec {
         name: "cfg|replica",
         arity: -4,
-        usage: "(ADD <group> <ip:port> [DISCARD-DATA]|REMOVE <group> <ip:port>|FORGET <ip:port>)",
+        usage: "(ADD <group> <host:port> [DISCARD-DATA]|REMOVE <group> <host:port>|FORGET <host:port>)",
         summary: "Instances join or leave a group by plan, without losing data. FORGET gives the address of one that left free.",
         since: "0.2.0",
         changes: cluster,

@@ -58,7 +58,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "sentinel|failover",
-        usage: "<master-name> [COORDINATED | ALLOW-OLD-DATA] [TO <ip:port>]",
+        usage: "<master-name> [COORDINATED | ALLOW-OLD-DATA] [TO <host:port>]",
         summary: "Promotes a replica of the group now; COORDINATED: losing no write, or doing nothing; ALLOW-OLD-DATA: also one that was away for long.",
         changes: cluster,
         run: Plain(sentinel_write::failover),

@@ -127,7 +127,8 @@ pub async fn check_monitor(context: &dyn LeaderContext, command: &Command) -> Re
         return Ok(());
     };
     let state = context.state();
-    if state.group_named(name.as_str()).is_some() || state.group_at(*primary).is_some() {
+    let is_taken = state.group_at(*primary).is_some() && state.quarantined_at(*primary).is_none();
+    if state.group_named(name.as_str()).is_some() || is_taken {
         return Ok(());
     }
     let defaults = state.defaults().map(|defaults| defaults.settings.as_slice());

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::core::failover_planner::Holder;
 use crate::core::model::{
     Address, Facts, Group, GroupId, GroupName, Identity, Lineage, Member, Naming, Quarantine, RedisCluster, Revision,
     Role, RunId, Timestamp,
 };
 use crate::core::state::{
-    ChangedValue, EVIDENCE_LEVEL, Happened, OLD_COPIES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State, Zones,
+    ChangedValue, EVIDENCE_LEVEL, Happened, NAMES_LEVEL, OLD_COPIES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State,
+    Zones,
 };
 
 /// From this level on, nodes keep which members were promoted by others.
@@ -92,6 +94,14 @@ pub trait Elsewhere {
         false
     }
     fn resolves_names(&self) -> bool {
+        false
+    }
+    /// The record that has an address, in any group.
+    fn holder(&self, _address: Address) -> Option<Holder<'_>> {
+        None
+    }
+    /// Whether every node knows that an address may pass from one member to another.
+    fn relocates(&self) -> bool {
         false
     }
     /// Whether the state may be older than the fleet: the cluster was restored or recovered.
@@ -211,6 +221,14 @@ impl Elsewhere for State {
 
     fn resolves_names(&self) -> bool {
         self.header().shared.resolve_hostnames
+    }
+
+    fn holder(&self, address: Address) -> Option<Holder<'_>> {
+        Holder::of(self, address)
+    }
+
+    fn relocates(&self) -> bool {
+        self.header().level >= NAMES_LEVEL
     }
 
     fn may_be_from_backup(&self) -> bool {

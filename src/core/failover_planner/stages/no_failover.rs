@@ -9,8 +9,8 @@ use crate::core::failover_planner::safety::emptied_primary::{self, Emptied};
 use crate::core::failover_planner::safety::old_snapshot;
 use crate::core::failover_planner::safety::returning_link::awaits_primary_until;
 use crate::core::failover_planner::{
-    Action, Order, after_restore, bridges, host_names, keepers, leader_handover, maintenance, proven, record_members,
-    reinstate, repair, same_process,
+    Action, Order, after_restore, bridges, first_primary, keepers, leader_handover, maintenance, proven,
+    record_members, reinstate, repair, same_process,
 };
 use crate::core::model::{Address, Age, FailoverKind, Fault, Instant, LeftAlone, Role, RunId};
 use crate::core::state::Command;
@@ -31,9 +31,9 @@ const VOTES_SETTLE_MS: Age = 1_000;
 
 pub(in crate::core::failover_planner) fn plan(builder: &mut PlanBuilder<'_>) {
     release_writes(builder);
-    host_names::resolve_members(builder);
     proven::plan(builder);
     same_process::plan(builder);
+    first_primary::plan(builder);
     if builder.proposes() {
         return;
     }

@@ -106,6 +106,7 @@ pub fn check_members(
         on: known.map_or(0, |known| known.version),
         joining: BTreeMap::new(),
         leaving: leaving.clone(),
+        ..NewMembers::default()
     };
     let (mut lines, mut with_keys) = (Vec::new(), Vec::new());
     for address in joining {

@@ -13,6 +13,8 @@ use crate::core::runtime_settings::Period;
 const INFO_FAST_MS: Age = 1_000;
 /// The same for a primary without replicas: one that joins can replace it only when it is known.
 const INFO_ALONE_MS: Age = 2_000;
+/// A member without an address is down after this time: another process has its former one, so there is no silence to wait out.
+const NO_ADDRESS_MS: Age = 1_000;
 
 impl InstanceProbe {
     /// `old`: the former context, when there is a new one.
@@ -140,7 +142,10 @@ pub(super) fn rules(group: &Group, address: Address, pace: ProbeLevel, turn: &Tu
     let config = &group.config;
     DetectorRules {
         recorded: group.recorded_role(address),
-        down_after_ms: config.silence_ms(),
+        down_after_ms: match address.is_placeholder() {
+            true => config.silence_ms().min(NO_ADDRESS_MS),
+            false => config.silence_ms(),
+        },
         refused_after_ms: config.refused_after_ms,
         reboot_down_after_ms: config.reboot_down_after_ms,
         floor_ms: turn.settings.floor_ms,

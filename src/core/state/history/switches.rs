@@ -30,7 +30,12 @@ fn switch(old: &Group, new: &Group, after: &State) -> Option<Switched> {
         .switches
         .last()
         .filter(|switch| switch.revision == after.revision())?;
+    // The same member at another address: its former one may be another member's by now.
+    let is_same_name = |host| new.member_named(host, last.from.port) == Some(last.to);
+    let has_moved =
+        last.from != last.to && (last.to.is_placeholder() || last.from_host.as_ref().is_some_and(is_same_name));
     let kind = match &old.failover {
+        _ if has_moved => SwitchKind::Readdressed,
         Some(failover) => failover.kind.into(),
         None if new.members.contains_key(&last.from) => SwitchKind::Adopted,
         None => SwitchKind::Readdressed,

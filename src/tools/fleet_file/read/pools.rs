@@ -139,7 +139,7 @@ impl Reader {
                 "name" => named(value, ServerName::new).map(|given| name = Some(given)),
                 "part-of" => named(value, ServerName::new).map(|given| part_of = Some(given)),
                 "weight" => table::number(value).map(|number| weight = number),
-                "instances" => table::addresses(value).map(|addresses| instances = Some(addresses)),
+                "instances" => table::places(value).map(|places| instances = Some(places)),
                 "group" => named(value, |name| GroupName::new(name)).map(|given| group = Some(given)),
                 _ => {
                     self.unknown(source, "a server", &entry, &SERVER);

@@ -3,7 +3,7 @@
 use toml_edit::{Array, ArrayOfTables, InlineTable, Item, RawString, Table, TableLike, Value};
 
 use super::super::table::option;
-use crate::core::model::Address;
+use crate::core::model::Place;
 
 /// The key of an option as the file spells it.
 pub(super) fn find(table: &dyn TableLike, wanted: &str) -> Option<String> {
@@ -178,28 +178,30 @@ pub(super) enum Entry {
     New(Value),
 }
 
-/// Gives a list of instances these addresses. New ones take the places of those that are gone.
-pub(super) fn set_addresses(item: &mut Item, addresses: &[Address]) {
+/// Gives a list of instances these places. New ones take the places of those that are gone.
+pub(super) fn set_places(item: &mut Item, places: &[Place]) {
     let Some(list) = item.as_array_mut() else {
         // One text with commas.
-        let texts: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+        let texts: Vec<String> = places.iter().map(ToString::to_string).collect();
         return replace(item, texts.join(", ").into());
     };
-    let address = |value: &Value| value.as_str().and_then(|text| text.trim().parse::<Address>().ok());
-    let known: Vec<Option<Address>> = list.iter().map(address).collect();
-    let mut new = addresses.iter().filter(|address| !known.contains(&Some(**address)));
+    let place = |value: &Value| value.as_str().and_then(|text| text.trim().parse::<Place>().ok());
+    let known: Vec<Option<Place>> = list.iter().map(place).collect();
+    let mut new = places
+        .iter()
+        .filter(|place| !known.contains(&Some(Place::clone(place))));
     let mut order = Vec::new();
     for (at, known) in known.iter().enumerate() {
-        if known.is_some_and(|known| addresses.contains(&known)) {
+        if known.as_ref().is_some_and(|known| places.contains(known)) {
             order.push(Entry::Known(at));
-        } else if let Some(address) = new.next() {
+        } else if let Some(place) = new.next() {
             if let Some(value) = list.get_mut(at) {
-                replace_value(value, address.to_string().into());
+                replace_value(value, place.to_string().into());
             }
             order.push(Entry::Known(at));
         }
     }
-    order.extend(new.map(|address| Entry::New(address.to_string().into())));
+    order.extend(new.map(|place| Entry::New(place.to_string().into())));
     arrange(list, order);
 }
 

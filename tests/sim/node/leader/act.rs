@@ -75,7 +75,12 @@ impl Node {
                     drop(closed);
                     self.close_unused(core);
                 }
-                LeaderAction::Look { .. } => unreachable!("no host names here"),
+                LeaderAction::Look {
+                    group,
+                    host,
+                    port,
+                    known,
+                } => self.look_for_host(core, group, (host, port), known),
                 LeaderAction::Visit(visit) => self.visit(core, visit),
                 LeaderAction::Clean(order) => self.clean(core, order),
                 LeaderAction::RefreshInfo(group) => self.hasten(core, group),

@@ -74,7 +74,11 @@ fn each_filter_gives_its_reason() {
     // A replica with `replica-announced no` can still be promoted, as by Sentinel.
     assert_eq!(changed(|facts| facts.announced = false), None);
     assert_eq!(changed(|facts| facts.loading = true), Some(Unfit::Loading));
-    assert_eq!(changed(|facts| facts.sync_in_progress = true), None, "it keeps its data");
+    assert_eq!(
+        changed(|facts| facts.sync_in_progress = true),
+        None,
+        "it keeps its data"
+    );
     let first_sync = |facts: &mut Facts| (facts.sync_in_progress, facts.keys) = (true, 0);
     assert_eq!(changed(first_sync), Some(Unfit::Resyncing));
     assert_eq!(

@@ -209,7 +209,10 @@ fn without_an_offset_only_clearly_fewer_keys_count() {
         (replica.volatile_keys, replica.primary_link_down_ms) = (90, Some(60_000));
     };
     assert!(!fewer(10, volatile), "they may have expired");
-    assert!(!fewer(10, |replica, _| replica.volatile_keys = 90), "also within seconds");
+    assert!(
+        !fewer(10, |replica, _| replica.volatile_keys = 90),
+        "also within seconds"
+    );
     assert!(!fewer(10, |_, known| known.old = Some(OldCopy::Restarted)));
     assert!(
         !fewer(10, |replica, _| replica.run_id =

@@ -54,6 +54,7 @@ impl Moving {
             on: 0,
             joining: BTreeMap::from([(NEW, joining)]),
             leaving: leaving.iter().copied().collect(),
+            ..NewMembers::default()
         }));
         moving
     }
@@ -215,6 +216,7 @@ fn no_copy_is_given_up_for_a_primary_with_less() {
             on,
             joining: joins(may_discard),
             leaving: BTreeSet::new(),
+            ..NewMembers::default()
         }));
     };
     wants(&mut moving, false);
