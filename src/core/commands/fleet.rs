@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::core::api::Write;
 use crate::core::commands::sentinel_write::ask_leader;
 use crate::core::commands::{Effect, Session};
-use crate::core::fleet::{FleetRequest, KnownFleet, present};
+use crate::core::fleet::{Fleet, FleetRequest, KnownFleet, present};
 use crate::core::resp::Reply;
 use crate::core::sentinel::errors;
 use crate::core::view::View;
@@ -26,11 +26,29 @@ fn send(args: &[Bytes], means: fn(&mut FleetRequest)) -> Result<Effect, Reply> {
     Ok(ask_leader(Write::Fleet(Box::new(request))))
 }
 
-/// The fleet as it is, as JSON. `APPLIED`: together with what the last `apply` wanted.
+/// The fleet as it is, as JSON. `APPLIED`: together with what the last `apply` wanted. `NAMES`: with the host names of instances,
+/// a field that the commands of earlier releases reject.
 pub(super) fn fleet(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
-    let document = match &args[2..] {
-        [] => serde_json::to_vec(&present(&view.state)),
-        [word] if word.eq_ignore_ascii_case(b"APPLIED") => serde_json::to_vec(&KnownFleet::of(&view.state)),
+    let (options, with_names) = match &args[2..] {
+        [options @ .., last] if last.eq_ignore_ascii_case(b"NAMES") => (options, true),
+        options => (options, false),
+    };
+    let shown = |mut fleet: Fleet| {
+        if !with_names {
+            fleet.groups.values_mut().for_each(|group| group.hosts.clear());
+        }
+        fleet
+    };
+    let document = match options {
+        [] => serde_json::to_vec(&shown(present(&view.state))),
+        [word] if word.eq_ignore_ascii_case(b"APPLIED") => {
+            let known = KnownFleet::of(&view.state);
+            serde_json::to_vec(&KnownFleet {
+                present: shown(known.present),
+                applied: known.applied.map(shown),
+                digests: known.digests,
+            })
+        }
         _ => return Err(errors::subcommand_shape("CFG", b"FLEET")),
     };
     Ok(Effect::Reply(Reply::Bulk(document.map_err(errors::refused)?.into())))

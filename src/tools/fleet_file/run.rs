@@ -292,7 +292,12 @@ impl Node {
 
     /// The fleet, or another document about it.
     pub(super) async fn fleet<T: DeserializeOwned>(&mut self, words: &[&str]) -> anyhow::Result<T> {
-        let fleet = self.read(ask::request(words), "the node's fleet").await?;
+        let with_names = [words, &["NAMES"]].concat();
+        let fleet = match self.read(ask::request(&with_names), "the node's fleet").await? {
+            // A node of an earlier release does not know the option.
+            Err(_) => self.read(ask::request(words), "the node's fleet").await?,
+            fleet => fleet,
+        };
         fleet.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.place))
     }
 

@@ -108,7 +108,7 @@ pub(super) const REQUESTS: &[Spec] = &counted([
     },
     Spec {
         name: "cfg|fleet",
-        usage: "[APPLIED]",
+        usage: "[APPLIED] [NAMES]",
         summary: "The pools and groups as JSON, for cfgserver export. Passwords are not shown.",
         since: "0.2.0",
         run: Plain(fleet::fleet),
