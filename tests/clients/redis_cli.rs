@@ -23,7 +23,7 @@ const LINES: &[&str] = &[
 ];
 
 /// What FAILOVER takes here behind the name of the group.
-const FAILOVER_HAS_MORE: &str = " [COORDINATED|ALLOW-OLD-DATA] [TO ip:port]";
+const FAILOVER_HAS_MORE: &str = " [COORDINATED|ALLOW-OLD-DATA] [TO host:port]";
 
 #[test]
 fn hints_of_redis_cli_are_those_of_sentinel() {
