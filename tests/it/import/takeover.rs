@@ -61,12 +61,21 @@ impl Scene {
     fn replace(&mut self, manager: Manager) {
         let (old, deeds) = (self.primary(), self.deeds());
         let before = self.switches();
+        // Sentinels that start elections at the same moment may fail over twice. With a quorum out of reach, the others only vote.
+        self.set_quorum_of_other_sentinels("4");
         self.group.at(old).kill();
         wait_until("every node tells another primary", manager.limit(), || {
             let told: Vec<u16> = self.cluster.nodes.iter().map(|node| node.primary_of(NAME)).collect();
             told[0] != old && told[0] != 0 && told.iter().all(|port| *port == told[0])
         });
         self.is_settled_after(manager, deeds, &before, old);
+        self.set_quorum_of_other_sentinels("2");
+    }
+
+    fn set_quorum_of_other_sentinels(&self, quorum: &str) {
+        for sentinel in self.sentinels.iter().skip(1) {
+            assert!(sentinel.call(&["SENTINEL", "SET", NAME, "quorum", quorum]).is_ok());
+        }
     }
 
     /// How often each subscriber of a node heard of a switch.
