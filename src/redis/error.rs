@@ -3,7 +3,6 @@
 use std::io;
 
 pub use crate::core::conversations::{LinkError, OrderError};
-use crate::core::detection::CERTIFICATE_REFUSED;
 use crate::platform::net;
 use crate::platform::tls::{TlsFault, TlsFaultKind};
 
@@ -24,7 +23,7 @@ pub(super) fn connecting(error: &io::Error) -> LinkError {
 fn securing(fault: &TlsFault) -> LinkError {
     match fault.kind {
         TlsFaultKind::Missing => LinkError::OwnWant(fault.to_string()),
-        TlsFaultKind::Refused | TlsFaultKind::Untrusted => LinkError::Auth(format!("{CERTIFICATE_REFUSED}{fault}")),
+        TlsFaultKind::Refused | TlsFaultKind::Untrusted => LinkError::Certificate(fault.to_string()),
         TlsFaultKind::Other => LinkError::Other(format!("no TLS connection: {fault}")),
     }
 }

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::core::model::{Age, HostPort};
 use crate::core::resp::Reply;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::platform::clock::Clock;
 use crate::redis::Link;
 use crate::tools::login::{Login, Nodes};
@@ -164,8 +165,8 @@ impl Node {
     /// The reply to a question. An error: another node may know the answer.
     pub(super) async fn answer(&mut self, words: &[&str], limit: Duration) -> anyhow::Result<Answer<Reply>> {
         match answer(self.ask(request(words), limit).await?) {
-            Err(refusal) if refusal.starts_with("LOADING") => bail!(refusal),
-            Err(refusal) if refusal.starts_with("ERR unknown subcommand") => {
+            Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::Loading => bail!(refusal),
+            Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::UnknownSubcommand => {
                 let command: Vec<&str> = words.iter().take(2).copied().collect();
                 bail!("its version has no {}: ask a newer node", command.join(" "))
             }
@@ -194,7 +195,7 @@ impl Node {
             match answer(reply.with_context(|| format!("the node at {}", self.place))?) {
                 Ok(Reply::Bulk(text)) => return Ok(Ok(text)),
                 Ok(_) => bail!("the node at {}: its reply makes no sense", self.place),
-                Err(refusal) if refusal.starts_with("LOADING") && clock.now() < until => {
+                Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::Loading && clock.now() < until => {
                     clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
                 }
                 Err(refusal) => return Ok(Err(refusal)),

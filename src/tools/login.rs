@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::core::model::HostPort;
 use crate::core::resp::Reply;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::platform::complain;
 use crate::platform::secret::Secret;
 use crate::platform::tls::TlsClient;
@@ -99,17 +100,17 @@ impl Login {
             "" => "default",
             user => user,
         };
-        let code = refusal.split(' ').next().unwrap_or_default();
-        if code == "NOAUTH" && self.password.is_some() {
+        let kind = ReplyKind::of(refusal);
+        if kind.asks_for_login() && self.password.is_some() {
             let of_user = option.replace("password-file", "user");
             return Some(format!(
                 "the node refuses user {user} with this password: name another one with {of_user}"
             ));
         }
-        Some(match code {
-            "NOAUTH" => format!("the node asks for a password: {option}"),
-            "WRONGPASS" => format!("the node refuses user {user} or the password: {option}"),
-            "NOPERM" => format!("user {user} lacks a permission: {refusal}"),
+        Some(match kind {
+            _ if kind.asks_for_login() => format!("the node asks for a password: {option}"),
+            ReplyKind::WrongPassword => format!("the node refuses user {user} or the password: {option}"),
+            ReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
             _ => return None,
         })
     }

@@ -4,7 +4,7 @@
 
 use crate::core::model::{Address, GroupName};
 use crate::core::resp::Reply;
-use crate::core::sentinel::errors;
+use crate::core::sentinel::errors::{self, ReplyKind};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
@@ -35,12 +35,13 @@ pub(super) fn check_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
     match reply {
         reply if *reply == errors::arity(&word.to_ascii_lowercase()) => Ok(()),
         Reply::Error(text)
-            if word == OF_SENTINELS || text.starts_with("ERR max number of clients") || text.starts_with("LOADING") =>
+            if word == OF_SENTINELS
+                || matches!(ReplyKind::of(text), ReplyKind::TooManyClients | ReplyKind::Loading) =>
         {
             Err(refusal(text))
         }
         _ if word == OF_SENTINELS => Err(ReplyError::Malformed("another program replies there")),
-        Reply::Error(text) if text.starts_with("ERR unknown command") => Err(ReplyError::NotANode(OF_REDIS)),
+        Reply::Error(text) if ReplyKind::of(text) == ReplyKind::UnknownCommand => Err(ReplyError::NotANode(OF_REDIS)),
         _ => Err(ReplyError::NotANode("another program replies there")),
     }
 }
@@ -117,9 +118,9 @@ pub(super) fn list<'a>(reply: &'a Reply, what: &'static str) -> Result<&'a [Repl
 }
 
 pub(super) fn refusal(text: &str) -> ReplyError {
-    match text.starts_with("LOADING") {
-        true => ReplyError::NotReady(printable(text)),
-        false => ReplyError::Refused(printable(text)),
+    match ReplyKind::of(text) {
+        ReplyKind::Loading => ReplyError::NotReady(printable(text)),
+        _ => ReplyError::Refused(printable(text)),
     }
 }
 

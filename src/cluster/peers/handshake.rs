@@ -24,6 +24,7 @@ use super::codec::{Answers, Requests, put};
 use super::{Local, PROTOCOL};
 use crate::core::model::{ClusterId, NodeId};
 use crate::core::resp::{Reply, encode_request};
+use crate::core::sentinel::errors::ReplyKind;
 use crate::core::state::read_whole;
 use crate::platform::net::Stream;
 use crate::platform::random;
@@ -67,6 +68,9 @@ pub enum HandshakeRefusal {
     /// Another program listens at the address.
     #[error("the program at this address is not cfgserver")]
     Stranger,
+    /// [`Removed`](Self::Removed), as the other node worded it.
+    #[error("{0}")]
+    SaidRemoved(String),
     #[error("{0}")]
     Said(String),
 }
@@ -74,7 +78,15 @@ pub enum HandshakeRefusal {
 impl HandshakeRefusal {
     /// Whether the caller was refused because it was removed from the cluster.
     pub fn says_removed(&self) -> bool {
-        matches!(self, Self::Removed { .. }) || matches!(self, Self::Said(text) if text.starts_with("removed: "))
+        matches!(self, Self::Removed { .. } | Self::SaidRemoved(_))
+    }
+
+    /// Decodes the refusal of another node by its code, the word before the colon.
+    fn received(text: String) -> Self {
+        match text.split_once(": ") {
+            Some(("removed", _)) => Self::SaidRemoved(text),
+            _ => Self::Said(text),
+        }
     }
 }
 
@@ -135,7 +147,7 @@ pub(super) async fn call(stream: &mut Stream, local: &Local, to: Option<NodeId>)
     let (mut buffer, mut answers) = (BytesMut::new(), Answers::unproved());
     let welcome: Welcome = match read_answer(stream, &mut buffer, &mut answers).await {
         Ok(Reply::Bulk(body)) => unpack(&body).map_err(|_| HandshakeRefusal::Stranger)?,
-        Ok(Reply::Error(text)) if text.starts_with("ERR unknown command") => {
+        Ok(Reply::Error(text)) if ReplyKind::of(&text) == ReplyKind::UnknownCommand => {
             return Err(HandshakeRefusal::Stranger.into());
         }
         Ok(other) => return Err(refused(other)),
@@ -297,7 +309,7 @@ fn refused(reply: Reply) -> HandshakeError {
         Reply::Error(text) => text.strip_prefix(REFUSED).unwrap_or(&text).to_owned(),
         _ => "unexpected answer to a greeting".to_owned(),
     };
-    HandshakeRefusal::Said(text).into()
+    HandshakeRefusal::received(text).into()
 }
 
 /// The proof of one side. Each part is preceded by its length, so that different handshakes never have the same bytes.

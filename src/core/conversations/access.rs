@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::future::join;
 
 use crate::core::conversations::{ASK_LIMIT, LeaderContext, Request};
+use crate::core::detection::AskError;
 use crate::core::model::{Address, InstanceLogin};
 use crate::core::planned_work::{Access, Admission, Joined};
 use crate::core::resp::{Reply, request};
@@ -24,7 +25,7 @@ pub(super) async fn ask(
     login: InstanceLogin,
     mut requests: Vec<Request>,
     tries: Tries,
-) -> Result<(Vec<Reply>, Access), String> {
+) -> Result<(Vec<Reply>, Access), AskError> {
     let stranger = login.clone().as_user("", "");
     let own = requests.len();
     let trials = Access::TRIALS.into_iter().filter(|_| tries == Tries::Yes);
@@ -32,8 +33,7 @@ pub(super) async fn ask(
     requests.extend(questions.map(|words| words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect()));
     let as_stranger = context.links().ask(stranger, vec![request(["PING"])], ASK_LIMIT);
     let (replies, as_stranger) = join(context.links().ask(login, requests, ASK_LIMIT), as_stranger).await;
-    let mut replies = replies.map_err(|error| error.to_string())?;
-    let as_stranger = as_stranger.map_err(|error| error.to_string())?;
+    let (mut replies, as_stranger) = (replies?, as_stranger?);
     let answers = replies.split_off(own.min(replies.len()));
     Ok((replies, Access::read(&answers, as_stranger.first())))
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::core::detection::InfoError;
+use crate::core::detection::{AskError, AskErrorKind, InfoError};
 use crate::core::model::RunId;
 use crate::core::resp::AnswerError;
 
@@ -21,9 +21,12 @@ pub enum LinkError {
     /// The reply is not RESP, or exceeds a limit.
     #[error("protocol error: {0}")]
     Protocol(String),
-    /// The instance refused the user or the password; its error text. Or one side refused the certificate of the other.
+    /// The instance refused the user or the password; its error text.
     #[error("{0}")]
     Auth(String),
+    /// One side does not accept the certificate of the other.
+    #[error("TLS: {0}")]
+    Certificate(String),
     /// This node cannot open a connection, for example because it is out of descriptors. It does not count against the
     /// instance.
     #[error("this node cannot open a connection: {0}")]
@@ -36,6 +39,21 @@ pub enum LinkError {
 impl From<AnswerError> for LinkError {
     fn from(error: AnswerError) -> Self {
         Self::Protocol(error.to_string())
+    }
+}
+
+impl From<LinkError> for AskError {
+    fn from(error: LinkError) -> Self {
+        let kind = match &error {
+            LinkError::Auth(reply) => return Self::of_reply(reply),
+            LinkError::Refused => AskErrorKind::ConnectionRefused,
+            LinkError::TimedOut => AskErrorKind::TimedOut,
+            LinkError::Certificate(_) => AskErrorKind::Denied,
+            LinkError::Closed | LinkError::Protocol(_) | LinkError::OwnWant(_) | LinkError::Other(_) => {
+                AskErrorKind::Other
+            }
+        };
+        Self::new(kind, error)
     }
 }
 
@@ -70,4 +88,14 @@ pub enum OrderError {
     /// The INFO of the instance cannot be parsed.
     #[error(transparent)]
     Info(#[from] InfoError),
+}
+
+impl From<OrderError> for AskError {
+    fn from(error: OrderError) -> Self {
+        match error {
+            OrderError::Link(error) => error.into(),
+            OrderError::Refused(ref reply) => Self::other(&error).caused_by(reply),
+            _ => Self::other(error),
+        }
+    }
 }

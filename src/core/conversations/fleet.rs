@@ -11,6 +11,7 @@ use crate::core::conversations::rollout::{ask_for_settings, due_for_settings, re
 use crate::core::conversations::{
     ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, host_names, instance_changes, key_scan,
 };
+use crate::core::detection::AskError;
 use crate::core::failover_planner::needs_upgrade;
 use crate::core::fleet::{
     self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSeeds, SeenSentinels, Surroundings,
@@ -63,7 +64,7 @@ pub async fn apply_fleet(
 /// What instances have replied for a plan.
 struct Replies {
     /// INFO of the instances of new groups, or why there is none.
-    facts: BTreeMap<Address, Result<Facts, String>>,
+    facts: BTreeMap<Address, Result<Facts, AskError>>,
     /// Those that are to join.
     members: instance_changes::Asked,
     /// Some keys of groups that are to be split.
@@ -231,7 +232,7 @@ async fn ask_new_instances(
     term: Term,
     state: &State,
     request: &FleetRequest,
-) -> BTreeMap<Address, Result<Facts, String>> {
+) -> BTreeMap<Address, Result<Facts, AskError>> {
     // Members of other groups are refused without a question.
     let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
     let asked = new_instances(state, request, is_free)
@@ -240,7 +241,7 @@ async fn ask_new_instances(
             let address = login.address;
             let facts = match context.links().open(login, term, ASK_LIMIT).await {
                 Ok(connection) => Ok(connection.facts().clone()),
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error.into()),
             };
             (address, facts)
         });

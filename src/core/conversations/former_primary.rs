@@ -13,6 +13,7 @@ use crate::core::conversations::settings::change_settings;
 use crate::core::conversations::standing::open_beside;
 use crate::core::conversations::visits::look;
 use crate::core::conversations::{Fence, LeaderContext, LeaderSees};
+use crate::core::detection::AskError;
 use crate::core::failover_planner::FailoverOptions;
 use crate::core::model::{Address, By, Facts, Group, GroupName, InstanceLogin, Member, OldCopy, Term};
 use crate::core::planned_work::{Observed, StaleReads, is_former_primary};
@@ -125,7 +126,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, te
 }
 
 /// What speaks against the former primary.
-fn against(state: &State, group: &Group, former: Address, facts: &Result<Facts, String>) -> Option<String> {
+fn against(state: &State, group: &Group, former: Address, facts: &Result<Facts, AskError>) -> Option<String> {
     match facts {
         Err(error) => Some(format!("{former} is unknown: {error}")),
         Ok(facts) if facts.loading => Some(format!("{former} is loading its data")),

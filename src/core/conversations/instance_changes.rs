@@ -13,6 +13,7 @@ use crate::core::conversations::checked_change::{Applied, CheckedChange};
 use crate::core::conversations::context::is_of_group;
 use crate::core::conversations::visits::read_info;
 use crate::core::conversations::{LeaderContext, all, host_names};
+use crate::core::detection::AskError;
 use crate::core::model::{Address, By, Group, GroupId, InstanceLogin, Place};
 use crate::core::planned_work::{
     Access, GroupData, MemberWish, MembersRequest, NewcomerInfo, Newcomers, check_members, setting_value,
@@ -139,7 +140,7 @@ pub(super) async fn look_at(
     context: &dyn LeaderContext,
     login: InstanceLogin,
     primary: Option<&Access>,
-) -> Result<NewcomerInfo, String> {
+) -> Result<NewcomerInfo, AskError> {
     // By names that every version knows.
     let settings = ["maxmemory", "min-slaves-to-write", "slave-priority", "databases"];
     let settings = settings.map(|name| request(["CONFIG", "GET", name]));

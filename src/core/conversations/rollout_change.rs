@@ -12,7 +12,7 @@ use tracing::{info, warn};
 use crate::core::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
 use crate::core::conversations::standing::open_beside;
 use crate::core::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
-use crate::core::detection::says_full;
+use crate::core::detection::{AskError, AskErrorKind};
 use crate::core::model::{Address, Facts, Group, GroupId, InstanceLogin, Revision, RunId, Term};
 use crate::core::redis_settings::{DECISIVE, Stop, begun, stopped_now};
 use crate::core::resp::request;
@@ -101,7 +101,7 @@ impl Change<'_> {
         // One that is not on record yet may be a stranger at this address.
         let recorded = group.members.get(&address).and_then(|member| member.run_id.as_ref());
         let Some(process) = recorded.filter(|recorded| **recorded == connection.facts().run_id) else {
-            return Some(self.unreachable(SeenSettings::Silent("another process runs there now".into())));
+            return Some(self.unreachable(SeenSettings::Silent(AskError::other("another process runs there now"))));
         };
         let connection = connection.as_mut();
         let seen = match self.read(connection, &wanted).await {
@@ -186,9 +186,10 @@ impl Change<'_> {
         let settings = DECISIVE.iter().map(|name| request(["CONFIG", "GET", name]));
         let requests: Vec<Request> = std::iter::once(request(["INFO"])).chain(settings).collect();
         let login = InstanceLogin::new(self.address, &self.group.config);
-        match self.context.links().ask(login, requests, ASK_LIMIT).await {
+        let replies = self.context.links().ask(login, requests, ASK_LIMIT).await;
+        match replies.map_err(AskError::from) {
             Ok(replies) => stopped_now(&replies),
-            Err(error) if says_full(&error.to_string()) => BTreeSet::from([Stop::Clients]),
+            Err(error) if error.kind == AskErrorKind::Full => BTreeSet::from([Stop::Clients]),
             Err(_) => BTreeSet::new(),
         }
     }

@@ -20,7 +20,7 @@ pub(super) fn read_replies(wanted: &WantedSettings, replies: Vec<Reply>) -> Seen
 }
 
 pub(super) fn unanswered(error: &OrderError) -> SeenSettings {
-    SeenSettings::Silent(error.to_string().into())
+    SeenSettings::Silent(error.clone().into())
 }
 
 pub(super) fn pairs(reply: Reply) -> ConfigReply {

@@ -8,7 +8,7 @@ use crate::core::conversations::rollout::read_settings;
 use crate::core::conversations::{
     Fence, LeaderContext, Leaving, OrderConnection, OrderError, Request, Writes, access, let_go_on, may_act,
 };
-use crate::core::detection::parse_info;
+use crate::core::detection::{AskError, parse_info};
 use crate::core::failover_planner::Order;
 use crate::core::model::{Facts, InstanceLogin, Term};
 use crate::core::planned_work::{Admission, StaleReads, Visit, VisitOrder, may_order, setting_value};
@@ -20,13 +20,13 @@ use crate::core::state::State;
 const LOOK_LIMIT: Duration = Duration::from_millis(1_000);
 
 /// Carries out a visit. Returns INFO of the instance.
-pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<Facts, String> {
+pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<Facts, AskError> {
     let Some(group) = context.state().group(visit.group).cloned() else {
-        return Err("its group is gone".to_owned());
+        return Err(AskError::other("its group is gone"));
     };
     let login = InstanceLogin::new(visit.address, &group.config);
     if visit.order != VisitOrder::Look && !may_act(context, &group).await {
-        return Err("this cluster only watches".to_owned());
+        return Err(AskError::other("this cluster only watches"));
     }
     let admission = match &visit.order {
         VisitOrder::Look => return look(context, login).await,
@@ -36,28 +36,28 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
     let done = match admission {
         Ok(admission) => turn(context, term, login, visit, &admission)
             .await
-            .map_err(|error| error.to_string()),
-        Err(reason) => Err(reason),
+            .map_err(AskError::from),
+        Err(reason) => Err(AskError::other(reason)),
     };
     if let Err(error) = &done {
         let (group, address) = (&group.name, visit.address);
-        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error, "order failed");
+        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "order failed");
     }
     done
 }
 
 /// INFO of an instance.
-pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<Facts, String> {
+pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<Facts, AskError> {
     let replies = context.links().ask(login, vec![request(["INFO"])], LOOK_LIMIT).await;
-    read_info(replies.map_err(|error| error.to_string())?.first())
+    read_info(replies?.first())
 }
 
 /// The facts of an INFO reply, or why there are none.
-pub(super) fn read_info(reply: Option<&Reply>) -> Result<Facts, String> {
+pub(super) fn read_info(reply: Option<&Reply>) -> Result<Facts, AskError> {
     match reply {
-        Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(|error| error.to_string()),
-        Some(Reply::Error(refusal)) => Err(refusal.to_string()),
-        _ => Err("it sent no INFO".to_owned()),
+        Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(AskError::other),
+        Some(Reply::Error(refusal)) => Err(AskError::of_reply(refusal)),
+        _ => Err(AskError::other("it sent no INFO")),
     }
 }
 

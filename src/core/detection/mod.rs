@@ -8,6 +8,7 @@
 //!
 //! Pure: every method takes `now`. Not here: sockets, timers, and what follows from a tally (that is `planner`).
 
+mod ask_error;
 mod cluster_replies;
 mod failure_detector;
 mod info;
@@ -20,6 +21,7 @@ mod vote_table;
 mod watchers;
 mod write_refusals;
 
+pub use ask_error::{AskError, AskErrorKind};
 pub use cluster_replies::{
     ViewError, connection_ages, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings,
 };
@@ -28,7 +30,7 @@ pub use failure_detector::{Cause, DetectorRules, FailureDetector, PingAnswer, Pr
 pub use info::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, databases, first_in_backlog, number_in, parse_info};
 pub use own_votes::Voter;
 pub use probe_level::{ProbeLevels, Probing};
-pub use refusal::{CERTIFICATE_REFUSED, explained, refuses_this_node, says_full, says_out_of_memory, unknown_because};
+pub use refusal::{explained, refuses_this_node, says_full, says_out_of_memory};
 pub use slot_replies::{parse_keys, parse_libraries, parse_migrations, parse_slot_stats, whole_number};
 pub use stall::{Stall, StallDetector};
 pub use vote_table::{Judgement, Tally, Vote, VoteAck, VoteReport, VoteTable};

@@ -7,9 +7,6 @@ use crate::core::resp::Reply;
 /// Beginning of the reply to a new connection when `maxclients` is reached.
 const FULL: &str = "ERR max number of clients";
 
-/// Beginning of the error when one side of a TLS connection does not accept the certificate of the other.
-pub const CERTIFICATE_REFUSED: &str = "TLS: ";
-
 /// Whether an error text means that `maxclients` is reached. The instance still serves its open connections.
 pub fn says_full(text: &str) -> bool {
     text.starts_with(FULL)
@@ -21,14 +18,16 @@ pub fn says_out_of_memory(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with("OOM"))
 }
 
-/// Whether an instance refuses this node and serves others: those with the right user and password, those with the right
-/// certificate, or those that are connected already. Before Redis 6 there are no codes for a refused password, and one
-/// user.
+/// Whether an instance wants a password, or another one.
+pub(super) fn says_password(text: &str) -> bool {
+    text.starts_with("NOAUTH") || text.starts_with("WRONGPASS")
+}
+
+/// Whether an instance refuses this node and serves others: those with the right user and password, or those that are
+/// connected already. Before Redis 6 there are no codes for a refused password, and one user.
 pub fn refuses_this_node(text: &str) -> bool {
-    let codes = ["NOAUTH", "WRONGPASS", "NOPERM"];
-    let coded = codes.iter().any(|code| text.starts_with(code));
-    coded
-        || text.starts_with(CERTIFICATE_REFUSED)
+    says_password(text)
+        || text.starts_with("NOPERM")
         || says_full(text)
         || text.contains("invalid password")
         || text.contains("for 'auth' command")
@@ -45,15 +44,6 @@ pub fn explained(text: &str) -> Cow<'_, str> {
         .into();
     }
     text.into()
-}
-
-/// Why nothing is known of an instance that was asked, by the error.
-pub fn unknown_because(error: &str) -> String {
-    if refuses_this_node(error) {
-        format!("refuses the nodes: {error}")
-    } else {
-        format!("does not answer: {error}")
-    }
 }
 
 #[cfg(test)]
@@ -77,7 +67,6 @@ mod tests {
             "ERR max number of clients reached",
             "ERR invalid password",
             "ERR wrong number of arguments for 'auth' command",
-            "TLS: the other side does not know the CA of this certificate",
         ] {
             assert!(refuses_this_node(refusal), "{refusal}");
         }

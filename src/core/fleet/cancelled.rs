@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::WantedSplit;
 use super::groups::texts;
 use super::plan::Draft;
+use super::{RefusalCode, WantedSplit};
 use crate::core::model::{Address, GroupName, ValueChange};
 use crate::core::state::{AppliedFile, BEGUN_SPLITS_LEVEL};
 
@@ -44,7 +44,7 @@ pub(super) fn leave_alone(draft: &mut Draft<'_>) -> BTreeMap<GroupName, WantedSp
             ),
             format!("To begin it with these: --overwrite{discard}"),
         ];
-        draft.refuse("CONFLICT", &[&"groups", name], lines);
+        draft.refuse(RefusalCode::Conflict, &[&"groups", name], lines);
     }
     cancelled
 }

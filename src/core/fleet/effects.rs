@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
 use super::settings::{rows, text};
-use super::{clients, homes, joined, newcomers, quorum, redis, regions, sentinels};
+use super::{RefusalCode, clients, homes, joined, newcomers, quorum, redis, regions, sentinels};
 use crate::core::model::{Group, GroupConfig, GroupName, Mode, OwnSettings, ValueChange};
 use crate::core::settings::{self, Row, TABLE};
 use crate::core::state::{Command, Entry, LEVEL, Outcome, Source, State, apply};
@@ -71,7 +71,7 @@ fn applied(draft: &mut Draft<'_>) -> Option<State> {
     for command in [Command::Raise { level: LEVEL }, Command::ApplyFleet { change }] {
         if let Outcome::Rejected(rejection) = apply(&mut after, &Entry::new(command, at)).outcome {
             if draft.plan.refused.is_empty() {
-                draft.refuse("ERR", &[], vec![rejection.to_string()]);
+                draft.refuse(RefusalCode::Invalid, &[], vec![rejection.to_string()]);
             }
             return None;
         }

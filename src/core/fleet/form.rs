@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::detection::unknown_because;
+use crate::core::detection::AskError;
 use crate::core::model::{Address, Facts, RedisCluster, Role, RunId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,8 +15,8 @@ pub struct Formed {
     pub instances: Vec<(Address, Option<RunId>)>,
 }
 
-/// Finds the primary among instances from their INFO, or an error text for each; gives all reasons why there is none.
-pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, String>>) -> Result<Formed, Vec<String>> {
+/// Finds the primary among instances from their INFO, or an error for each; gives all reasons why there is none.
+pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, AskError>>) -> Result<Formed, Vec<String>> {
     let mut faults = Vec::new();
     let mut known: Vec<(Address, &Facts)> = Vec::new();
     for address in instances {
@@ -27,7 +27,7 @@ pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, String
                 Some((other, _)) => faults.push(format!("{address} is the same instance as {other}")),
                 None => known.push((*address, facts)),
             },
-            Some(Err(error)) => faults.push(format!("{address} {}", unknown_because(error))),
+            Some(Err(error)) => faults.push(format!("{address} {}", error.predicate())),
             None => faults.push(format!("{address} was not asked")),
         }
     }
@@ -106,7 +106,7 @@ mod tests {
     const C: Address = ADDRESSES[2];
 
     /// An instance: `master`, `master KEYS`, `of PRIMARY`.
-    fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<Facts, String>> {
+    fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<Facts, AskError>> {
         let one = |(address, follows, keys): &(Address, Option<Address>, u64)| {
             let role = if follows.is_some() {
                 Role::Replica
@@ -189,7 +189,7 @@ mod tests {
         if let Some(Ok(facts)) = instances.get_mut(&A) {
             facts.loading = true;
         }
-        instances.insert(C, Err("connection refused".to_owned()));
+        instances.insert(C, Err(AskError::other("connection refused")));
         let faults = form(&[A, B, C], &instances).unwrap_err();
         assert_eq!(faults.len(), 2, "{faults:?}");
         assert!(

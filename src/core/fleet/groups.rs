@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
 use super::settings::{FileSettings, own_of, plan_group};
-use super::{FleetGroup, FleetRequest, Formed, form, instances, sentinels, splits, wanted_splits};
+use super::{FleetGroup, FleetRequest, Formed, RefusalCode, form, instances, sentinels, splits, wanted_splits};
 use crate::core::model::{Address, Group, GroupConfig, GroupName, Mode, Quarantine, QuarantineKind, RedisCluster};
 use crate::core::settings::{self, Kind, Row};
 use crate::core::state::{AppliedGroup, NewGroup, State};
@@ -43,7 +43,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
         let mut rows = wanted.own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !may_be_in_file(row)) {
             let line = format!("{} cannot be in the file: SENTINEL SET {name}", row.name);
-            draft.refuse("ERR", &[&"groups", name], vec![line]);
+            draft.refuse(RefusalCode::Invalid, &[&"groups", name], vec![line]);
             continue;
         }
         let unresolved = wanted
@@ -52,7 +52,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
             .filter(|place| place.address.is_unresolved());
         let lines: Vec<String> = unresolved.map(|place| draft.state.why_unresolved(&place)).collect();
         if !lines.is_empty() && !request.is_about_settings() {
-            draft.refuse("CANNOTJOIN", &[&"groups", name], lines);
+            draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
             continue;
         }
         let twice = wanted
@@ -61,7 +61,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
             .find_map(|address| Some((*address, owners.insert(*address, name)?)));
         if let Some((address, other)) = twice {
             let line = format!("{address} is in {other} and in {name}: an instance has one group");
-            draft.refuse("CANNOTJOIN", &[&"groups", name], vec![line]);
+            draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], vec![line]);
             continue;
         }
         match draft.state.group_named(name.as_str()).cloned() {
@@ -89,7 +89,7 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
         if let Some(meant) = closest(name.as_str(), known) {
             lines[0] = format!("the cluster has no group {name}; did you mean {meant}? A new group needs instances");
         }
-        return draft.refuse("UNKNOWNGROUP", &[&"groups", name], lines);
+        return draft.refuse(RefusalCode::UnknownGroup, &[&"groups", name], lines);
     }
     let taken = wanted.instances.iter().filter_map(|address| {
         let other = draft.state.group_at(*address).filter(|other| other.name != *name)?;
@@ -99,6 +99,8 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
         ))
     });
     let taken: Vec<String> = taken.collect();
+    let lacks_password = |address| matches!(draft.around.seen.get(address), Some(Err(error)) if error.lacks_password);
+    let asks_for_password = taken.is_empty() && wanted.instances.iter().any(lacks_password);
     let formed = if taken.is_empty() {
         form(&wanted.instances, draft.around.seen)
     } else {
@@ -111,9 +113,6 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
     let formed = match formed {
         Ok(formed) => formed,
         Err(faults) => {
-            let asks_for_password = faults
-                .iter()
-                .any(|fault| fault.contains("NOAUTH") || fault.contains("WRONGPASS"));
             let mut lines = vec![format!("group {name} cannot be made:")];
             lines.extend(faults.into_iter().map(|fault| format!("  {fault}")));
             if asks_for_password {
@@ -121,7 +120,7 @@ fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted:
                     "The password of the instances: auth-pass = { file = \"FILE\" } in the fleet file".to_owned(),
                 );
             }
-            return draft.refuse("CANNOTJOIN", &[&"groups", name], lines);
+            return draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
         }
     };
     let mut own = own_of(draft, file, name, &wanted.own);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::RefusalCode;
 use super::plan::Draft;
 use crate::core::pools::Pool;
 use crate::core::state::{Regions, State};
@@ -14,12 +15,16 @@ pub(super) fn check(draft: &mut Draft<'_>, after: &State) {
         let regions = match Regions::with(after, home) {
             Ok(regions) => regions,
             Err(why) => {
-                draft.refuse("ERR", &[&"pools", name], vec![format!("home of pool {name}: {why}")]);
+                draft.refuse(
+                    RefusalCode::Invalid,
+                    &[&"pools", name],
+                    vec![format!("home of pool {name}: {why}")],
+                );
                 continue;
             }
         };
         if let Some(line) = other_home(after, pool) {
-            draft.refuse("ERR", &[&"pools", name], vec![line]);
+            draft.refuse(RefusalCode::Invalid, &[&"pools", name], vec![line]);
         }
         let before = draft.state.pool(name.as_str());
         if before.is_none_or(|before| before.config.home != *home) {

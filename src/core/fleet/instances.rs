@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::groups::texts;
 use super::plan::{Draft, FleetPlanLine, Unfinished};
-use super::{FleetRequest, ValueVerdict, compare, wanted_splits};
+use super::{FleetRequest, RefusalCode, ValueVerdict, compare, wanted_splits};
 use crate::core::model::{Address, Group, ValueChange};
 use crate::core::planned_work::{Objections, check_members};
 use crate::core::pools::SplitStage;
@@ -107,7 +107,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, group: &Group, file: &[Address], last:
                 ),
                 "Take what is there into the file first: cfgserver export --format toml".to_owned(),
             ];
-            draft.refuse("CONFLICT", &[&"groups", &group.name], lines);
+            draft.refuse(RefusalCode::Conflict, &[&"groups", &group.name], lines);
         }
     }
 }
@@ -157,7 +157,7 @@ fn change(draft: &mut Draft<'_>, group: &Group, file: &BTreeSet<Address>, last: 
             if let Some(address) = with_keys.first() {
                 lines.push(format!("To delete the data of an instance: --discard-data {address}"));
             }
-            draft.refuse("CANNOTJOIN", &[&"groups", &group.name], lines);
+            draft.refuse(RefusalCode::CannotJoin, &[&"groups", &group.name], lines);
         }
     }
 }

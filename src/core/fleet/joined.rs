@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::FleetRequest;
 use super::effects::few;
 use super::plan::{Draft, FleetPlanLine};
 use super::settings::FileSettings;
+use super::{FleetRequest, RefusalCode};
 use crate::core::detection::{databases, parse_info};
 use crate::core::joined::has_expired_events;
 use crate::core::keepers::EXAMPLES_MAX;
@@ -125,7 +125,11 @@ pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<Inst
 }
 
 fn refuse(draft: &mut Draft<'_>, name: &PoolName, why: impl std::fmt::Display) {
-    draft.refuse("CANNOTJOIN", &[&"joined", name], vec![format!("joined {name}: {why}")]);
+    draft.refuse(
+        RefusalCode::CannotJoin,
+        &[&"joined", name],
+        vec![format!("joined {name}: {why}")],
+    );
 }
 
 /// Adds the sections of the file to the change. `after` is the state with the rest of it: only that has the regions of new groups.
@@ -145,7 +149,7 @@ pub(super) fn plan(draft: &mut Draft<'_>, after: &State) {
     for pool in &request.fill {
         if !all.values().any(|pools| pools.contains(pool)) {
             draft.refuse(
-                "ERR",
+                RefusalCode::Invalid,
                 &[],
                 vec![format!("--fill {pool}: no [joined] section has this pool")],
             );

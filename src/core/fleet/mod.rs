@@ -28,6 +28,7 @@ mod prune;
 mod quorum;
 mod redis;
 mod redis_clusters;
+mod refusal_code;
 mod regions;
 mod request;
 mod sentinels;
@@ -45,6 +46,7 @@ pub use plan::{FleetPlan, FleetPlanLine, FleetRefusal, Kept, Surroundings, Unfin
 pub use present::present;
 pub use redis::{InstanceFacts, settings_to_ask};
 pub use redis_clusters::{SeenSeeds, seeds_to_ask};
+pub use refusal_code::RefusalCode;
 pub use request::{ALLOW_REVERT, BESIDE_SENTINELS, Fleet, FleetGroup, FleetRequest, ONLY_SETTINGS};
 pub use sentinels::{SeenSentinels, instances_to_watch, two_managers, unknown_managers, watching};
 pub use splits::{GroupSample, SAMPLED_KEYS, WantedSplit, wanted_splits};

@@ -1,7 +1,7 @@
 //! Refuses a file or a plan that is older than the fleet.
 
-use super::ALLOW_REVERT;
 use super::plan::Draft;
+use super::{ALLOW_REVERT, RefusalCode};
 use crate::core::pools::PoolName;
 use crate::core::state::ObjectKind;
 
@@ -18,7 +18,7 @@ pub(super) fn check_age(draft: &mut Draft<'_>) {
             "this file was applied before, and another one since: an old file must not take the fleet back".to_owned(),
             format!("If that is meant: {ALLOW_REVERT}"),
         ];
-        draft.refuse_without(ALLOW_REVERT, "CONFLICT", &[], lines);
+        draft.refuse_without(ALLOW_REVERT, RefusalCode::Conflict, &[], lines);
     }
 }
 
@@ -29,7 +29,7 @@ pub(super) fn check_revision(draft: &mut Draft<'_>) {
     };
     if revision > draft.plan.revision {
         let line = format!("revision {revision} is yet to come: this is {}", draft.plan.revision);
-        return draft.refuse("CONFLICT", &[], vec![line]);
+        return draft.refuse(RefusalCode::Conflict, &[], vec![line]);
     }
     let touched = draft.change.pools.iter().filter(|(_, pool)| pool.on > revision);
     let mut changed: Vec<String> = touched.map(|(name, _)| format!("pool {name}")).collect();
@@ -67,7 +67,7 @@ pub(super) fn check_revision(draft: &mut Draft<'_>) {
         changed.len()
     )];
     lines.extend(changed);
-    draft.refuse("CONFLICT", &[], lines);
+    draft.refuse(RefusalCode::Conflict, &[], lines);
 }
 
 /// The defaults, and the pools with other settings, that a plan changes. Only the history knows when those changed last.

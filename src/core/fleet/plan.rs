@@ -9,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::redis_clusters::{self, SeenSeeds};
 use super::settings::{FileSettings, plan_pools};
 use super::{
-    FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSentinels, WantedSplit, cancelled, effects, groups,
-    outdated, pools, prune, regions, sentinels, splits, wanted_splits,
+    FleetRequest, GroupSample, InstanceFacts, JoinedInstance, RefusalCode, SeenSentinels, WantedSplit, cancelled,
+    effects, groups, outdated, pools, prune, regions, sentinels, splits, wanted_splits,
 };
+use crate::core::detection::AskError;
 use crate::core::model::{Address, Author, Facts, Group, GroupName, Mode, RedisClusterName, Revision, ValueChange};
 use crate::core::planned_work::{GroupData, Newcomers};
 use crate::core::pools::{Pool, PoolConfig, PoolName};
@@ -28,7 +29,7 @@ const AUTHORS_MAX: usize = 100;
 /// What a plan needs to know besides the replicated state.
 pub struct Surroundings<'a> {
     /// INFO of the instances of new groups, or why there is none.
-    pub seen: &'a BTreeMap<Address, Result<Facts, String>>,
+    pub seen: &'a BTreeMap<Address, Result<Facts, AskError>>,
     /// How many keys a group has, if this node knows.
     pub keys: &'a dyn Fn(&Group) -> Option<u64>,
     /// The instances that are to join groups, and those of new groups, as far as they answer.
@@ -210,7 +211,7 @@ impl FleetPlanLine {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FleetRefusal {
     /// First word of the error reply.
-    pub code: String,
+    pub code: RefusalCode,
     /// Where it stands in the file, such as `pools`, `sigma`, `server001`; empty if it is about no place.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub place: Vec<String>,
@@ -263,9 +264,9 @@ pub(super) struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    pub(super) fn refuse(&mut self, code: &str, place: &[&dyn Display], lines: Vec<String>) {
+    pub(super) fn refuse(&mut self, code: RefusalCode, place: &[&dyn Display], lines: Vec<String>) {
         self.plan.refused.push(FleetRefusal {
-            code: code.to_owned(),
+            code,
             place: place.iter().map(ToString::to_string).collect(),
             lines,
             option: String::new(),
@@ -273,7 +274,13 @@ impl Draft<'_> {
     }
 
     /// Refuses a complete plan, unless an operator insists by an option.
-    pub(super) fn refuse_without(&mut self, option: &str, code: &str, place: &[&dyn Display], lines: Vec<String>) {
+    pub(super) fn refuse_without(
+        &mut self,
+        option: &str,
+        code: RefusalCode,
+        place: &[&dyn Display],
+        lines: Vec<String>,
+    ) {
         self.refuse(code, place, lines);
         if let Some(refusal) = self.plan.refused.last_mut() {
             option.clone_into(&mut refusal.option);
@@ -348,7 +355,7 @@ pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) ->
             format!("this changes {bytes} bytes at once, and the most is {ENTRY_BYTES_MAX}"),
             "Apply it pool by pool: --only POOL".to_owned(),
         ];
-        draft.refuse("TOOLARGE", &[], lines);
+        draft.refuse(RefusalCode::TooLarge, &[], lines);
     }
     (draft.plan, draft.change)
 }
@@ -362,7 +369,7 @@ fn is_for_another_cluster(draft: &mut Draft<'_>) -> bool {
         return false;
     }
     let line = format!("the file is for cluster {wanted}, and this is cluster {}", short(&id));
-    draft.refuse("WRONGCLUSTER", &[&"cluster"], vec![line]);
+    draft.refuse(RefusalCode::WrongCluster, &[&"cluster"], vec![line]);
     true
 }
 
@@ -379,7 +386,7 @@ fn check_names(draft: &mut Draft<'_>) {
         let is_joined = fleet.joined.keys().any(|joined| joined.as_str() == name);
         if !has_pool && !has_group && !is_joined && !fleet.redis_clusters.contains_key(name) {
             draft.refuse(
-                "ERR",
+                RefusalCode::Invalid,
                 &[],
                 vec![format!("--only {name}: the file has no pool and no group of this name")],
             );
@@ -388,7 +395,7 @@ fn check_names(draft: &mut Draft<'_>) {
     for pool in &draft.request.allow_key_moves {
         if !fleet.pools.contains_key(pool) && state.pool(pool.as_str()).is_none() {
             draft.refuse(
-                "ERR",
+                RefusalCode::Invalid,
                 &[],
                 vec![format!("--allow-key-moves {pool}: there is no pool of this name")],
             );
@@ -398,7 +405,7 @@ fn check_names(draft: &mut Draft<'_>) {
         let mut groups = fleet.groups.values();
         if !groups.any(|group| group.instances.contains(address)) {
             let line = format!("--discard-data {address}: the file has no instance at this address");
-            draft.refuse("ERR", &[], vec![line]);
+            draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
-use super::splits;
+use super::{RefusalCode, splits};
 use crate::core::model::{GroupName, ValueChange};
 use crate::core::pools::{self, Pool, PoolConfig, PoolName, PoolServer, ServerName};
 use crate::core::ring::{self, Share};
@@ -41,8 +41,8 @@ fn is_possible(draft: &mut Draft<'_>, name: &PoolName, wanted: &PoolConfig) -> b
     if let Err(fault) = wanted.check() {
         let line = format!("pool {name}: {fault}");
         match fault.server() {
-            Some(server) => draft.refuse("ERR", &[&"pools", name, server], vec![line]),
-            None => draft.refuse("ERR", &[&"pools", name], vec![line]),
+            Some(server) => draft.refuse(RefusalCode::Invalid, &[&"pools", name, server], vec![line]),
+            None => draft.refuse(RefusalCode::Invalid, &[&"pools", name], vec![line]),
         }
         return false;
     }
@@ -63,7 +63,7 @@ fn is_possible(draft: &mut Draft<'_>, name: &PoolName, wanted: &PoolConfig) -> b
                 server.group
             ),
         ];
-        draft.refuse("UNKNOWNGROUP", &[&"pools", name, &server.name], lines);
+        draft.refuse(RefusalCode::UnknownGroup, &[&"pools", name, &server.name], lines);
     }
     missing.is_empty()
 }
@@ -125,23 +125,49 @@ fn refuse_older(draft: &mut Draft<'_>, pool: &Pool, proxies: &[String]) {
         ),
         format!("If this is the present file, and has that ring: --allow-key-moves {name}"),
     ];
-    draft.refuse("MOVESKEYS", &[&"pools", name], lines);
+    draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines);
 }
 
 fn by_name(config: &PoolConfig) -> BTreeMap<&ServerName, &PoolServer> {
     config.servers.iter().map(|server| (&server.name, server)).collect()
 }
 
-/// What moves the keys, in words, and the server that it is about.
-fn cause(before: &PoolConfig, after: &PoolConfig) -> (String, Option<ServerName>, &'static str) {
+/// The change of a pool that moves its keys.
+struct Cause {
+    /// The subject of the sentence, and its verb.
+    subject: String,
+    verb: &'static str,
+    /// The server that it is about.
+    server: Option<ServerName>,
+    /// What to do instead.
+    advice: &'static str,
+}
+
+impl Cause {
+    fn singular(subject: &str, server: Option<&ServerName>, advice: &'static str) -> Self {
+        Self {
+            subject: subject.to_owned(),
+            verb: "moves",
+            server: server.cloned(),
+            advice,
+        }
+    }
+
+    /// A change of these servers, if there are any. `{}` stands for the name in `one`, and for the count in `several`.
+    fn of_servers(names: &[&ServerName], one: &str, several: &str, advice: &'static str) -> Option<Self> {
+        let first = *names.first()?;
+        let mut cause = Self::singular(&one.replace("{}", first.as_str()), Some(first), advice);
+        if names.len() > 1 {
+            (cause.subject, cause.verb) = (several.replace("{}", &names.len().to_string()), "move");
+        }
+        Some(cause)
+    }
+}
+
+fn cause(before: &PoolConfig, after: &PoolConfig) -> Cause {
     const LARGER: &str = "To get more memory, give the same servers larger instances: no key moves.";
     const MOVE: &str = "To move the data of a server, change the instances of its group: no key moves.";
     let (old, new) = (by_name(before), by_name(after));
-    let one_of = |names: Vec<&ServerName>, one: &str, several: &str| match names.as_slice() {
-        [] => None,
-        [name] => Some((one.replace("{}", name.as_str()), Some((*name).clone()))),
-        [first, ..] => Some((several.replace("{}", &names.len().to_string()), Some((*first).clone()))),
-    };
     let added: Vec<&ServerName> = new.keys().filter(|name| !old.contains_key(*name)).copied().collect();
     let removed: Vec<&ServerName> = old.keys().filter(|name| !new.contains_key(*name)).copied().collect();
     let both = old
@@ -164,45 +190,51 @@ fn cause(before: &PoolConfig, after: &PoolConfig) -> (String, Option<ServerName>
         None
     };
     if let Some(rule) = rules {
-        return (
-            rule.to_owned(),
-            None,
-            "Proxies and clients have to agree on the ring: leave it as it is.",
-        );
+        const AGREE: &str = "Proxies and clients have to agree on the ring: leave it as it is.";
+        return Cause::singular(rule, None, AGREE);
     }
     if let ([name, ..], [_, ..]) = (added.as_slice(), removed.as_slice()) {
         const KEEP: &str = "The name of a server places its keys: keep it when the instances change.";
-        return ("another name for a server".to_owned(), Some((*name).clone()), KEEP);
+        return Cause::singular("another name for a server", Some(name), KEEP);
     }
-    if let Some((text, server)) = one_of(regrouped, "another group for server {}", "other groups for {} servers") {
-        return (text, server, MOVE);
-    }
-    if let Some((text, server)) = one_of(added, "a new server", "{} new servers") {
-        return (text, server, LARGER);
-    }
-    if let Some((text, _)) = one_of(removed, "the removal of server {}", "the removal of {} servers") {
-        return (
-            text,
-            None,
-            "To replace its instances, change them in its group: no key moves.",
-        );
-    }
-    let weighed = one_of(weighed, "another weight of server {}", "other weights of {} servers");
-    let (text, server) = weighed.unwrap_or(("this change".to_owned(), None));
-    (text, server, LARGER)
+    let removal = || {
+        const REPLACE: &str = "To replace its instances, change them in its group: no key moves.";
+        let servers = Cause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
+        Some(Cause::singular(&format!("the removal of {servers}"), None, REPLACE))
+    };
+    Cause::of_servers(
+        &regrouped,
+        "another group for server {}",
+        "other groups for {} servers",
+        MOVE,
+    )
+    .or_else(|| Cause::of_servers(&added, "a new server", "{} new servers", LARGER))
+    .or_else(removal)
+    .or_else(|| {
+        Cause::of_servers(
+            &weighed,
+            "another weight of server {}",
+            "other weights of {} servers",
+            LARGER,
+        )
+    })
+    .unwrap_or_else(|| Cause::singular("this change", None, LARGER))
 }
 
 fn refuse_moves(draft: &mut Draft<'_>, pool: &Pool, config: &PoolConfig, share: Share) {
-    let (cause, server, instead) = cause(&pool.config, config);
+    let Cause {
+        subject,
+        verb,
+        server,
+        advice,
+    } = cause(&pool.config, config);
     let name = &pool.name;
-    let is_plural = cause.starts_with("other ") || cause.starts_with(|letter: char| letter.is_ascii_digit());
-    let verb = if is_plural { "move" } else { "moves" };
     let share_text = match share.is_none() {
         true => "the keys that have one".to_owned(),
         false => format!("{share} of its keys"),
     };
     let mut lines = vec![format!(
-        "{cause} in pool {name} {verb} {share_text} to a server that does not have them."
+        "{subject} in pool {name} {verb} {share_text} to a server that does not have them."
     )];
     if let Some(keys) = keys_of(draft, &pool.config).filter(|_| !share.is_none()) {
         lines.push(format!(
@@ -210,14 +242,14 @@ fn refuse_moves(draft: &mut Draft<'_>, pool: &Pool, config: &PoolConfig, share: 
             out_of(u128::from(keys) * u128::from(share.millionths) / 1_000_000, keys)
         ));
     }
-    lines.push(instead.to_owned());
+    lines.push(advice.to_owned());
     lines.push(format!(
         "To give the pool more servers that take their keys along: cfgserver split {name}"
     ));
     lines.push(format!("If the keys may be lost (a cache): --allow-key-moves {name}"));
     match server {
-        Some(server) => draft.refuse("MOVESKEYS", &[&"pools", name, &server], lines),
-        None => draft.refuse("MOVESKEYS", &[&"pools", name], lines),
+        Some(server) => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name, &server], lines),
+        None => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines),
     }
 }
 

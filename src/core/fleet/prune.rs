@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::plan::{Draft, FleetPlanLine};
-use super::{joined, redis_clusters};
+use super::{RefusalCode, joined, redis_clusters};
 use crate::core::model::{Group, GroupName};
 use crate::core::state::PoolChange;
 use crate::core::text;
@@ -14,7 +14,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
     if request.is_partial() {
         if request.prune.is_some() {
             let line = "--prune needs the whole file: leave out --only".to_owned();
-            draft.refuse("ERR", &[], vec![line]);
+            draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
         return;
     }
@@ -61,7 +61,7 @@ pub(super) fn plan(draft: &mut Draft<'_>) {
                 .collect();
             let (some, all) = (groups.len(), state.group_count());
             let line = format!("--prune would remove {pools}{some} of {all} groups. If that is meant: --prune {count}");
-            draft.refuse("ERR", &[], vec![line]);
+            draft.refuse(RefusalCode::Invalid, &[], vec![line]);
         }
         Some(_) => {
             clusters

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::RefusalCode;
 use super::effects::few;
 use super::plan::{Draft, FleetPlanLine};
 use crate::core::model::{Address, Group, GroupName, OwnSettings, ValueChange};
@@ -87,7 +88,7 @@ pub(super) fn check(draft: &mut Draft<'_>) {
                 Err(fault) => fault,
             };
             let place: Vec<&dyn std::fmt::Display> = place.iter().map(|part| part as _).collect();
-            draft.refuse("ERR", &place, vec![fault]);
+            draft.refuse(RefusalCode::Invalid, &place, vec![fault]);
         }
     }
 }

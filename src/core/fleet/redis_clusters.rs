@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::RefusalCode;
 use super::plan::{Draft, FleetPlanLine, Kept};
 use super::request::FleetRequest;
 use super::settings::{text, with};
@@ -108,7 +109,7 @@ fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSe
             .refused
             .iter()
             .map(|why| format!("{name} cannot get its shards and replicas: {why}"));
-        draft.refuse("CANNOTCHANGE", &[&SECTION, name, &option], lines.collect());
+        draft.refuse(RefusalCode::CannotChange, &[&SECTION, name, &option], lines.collect());
         return None;
     }
     if planned.plan.is_empty() && !founds {
@@ -140,7 +141,7 @@ fn refuse_if_busy(draft: &mut Draft<'_>, known: &RedisCluster) -> bool {
         "the {} of {name} is under way: wait for it, or: cfgserver changes cancel {name}",
         slots.goal
     );
-    draft.refuse("CANNOTCHANGE", &[&SECTION, name], vec![line]);
+    draft.refuse(RefusalCode::CannotChange, &[&SECTION, name], vec![line]);
     true
 }
 
@@ -158,7 +159,7 @@ fn refuse_taken_names(draft: &mut Draft<'_>) {
             (false, false) => continue,
         };
         let line = format!("{name} is the name of a {other} and of a Redis Cluster: give one of them another");
-        draft.refuse("ERR", &[&SECTION, name], vec![line]);
+        draft.refuse(RefusalCode::Invalid, &[&SECTION, name], vec![line]);
     }
 }
 
@@ -188,7 +189,7 @@ fn refuse_shared_spares(draft: &mut Draft<'_>) {
         for spare in &wanted.spares {
             if let Some(other) = owners.insert(*spare, format!("a spare of {name}")) {
                 let line = format!("{spare} is {other}, and a spare of {name}: an instance has one owner");
-                draft.refuse("ERR", &[&SECTION, name, &"spares"], vec![line]);
+                draft.refuse(RefusalCode::Invalid, &[&SECTION, name, &"spares"], vec![line]);
             }
         }
     }
@@ -215,7 +216,7 @@ fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClu
         }
         (None, None) => return true,
     };
-    draft.refuse("ERR", &[&SECTION, name], vec![fault]);
+    draft.refuse(RefusalCode::Invalid, &[&SECTION, name], vec![fault]);
     false
 }
 
@@ -241,7 +242,7 @@ fn refuse_seeds(draft: &mut Draft<'_>, name: &RedisClusterName, mut lines: Vec<S
         return false;
     }
     lines.push(advice.to_owned());
-    draft.refuse("CANNOTJOIN", &[&SECTION, name, &"seeds"], lines);
+    draft.refuse(RefusalCode::CannotJoin, &[&SECTION, name, &"seeds"], lines);
     true
 }
 

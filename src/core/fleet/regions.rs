@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::RefusalCode;
 use super::plan::Draft;
 use crate::core::model::FailoverRegion;
 use crate::core::state::{Regions, State};
@@ -29,7 +30,7 @@ pub(super) fn check(draft: &mut Draft<'_>) {
         }
     }
     for (name, line) in refused {
-        draft.refuse("ERR", &[&"regions", &name], vec![line]);
+        draft.refuse(RefusalCode::Invalid, &[&"regions", &name], vec![line]);
     }
 }
 

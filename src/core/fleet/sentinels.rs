@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::groups::groups_to_make;
 use super::plan::Draft;
 use super::settings::FileSettings;
-use super::{BESIDE_SENTINELS, FleetRequest};
+use super::{BESIDE_SENTINELS, FleetRequest, RefusalCode};
 use crate::core::model::{Address, Group, GroupConfig, GroupName, Mode, OwnSettings, Setting};
 use crate::core::resp::{ClientLine, Reply};
 use crate::core::settings::{self, MODE};
@@ -191,7 +191,7 @@ pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
             draft.plan.mind.push(line);
         } else {
             let lines = vec![line, format!("To let both act: {BESIDE_SENTINELS}")];
-            draft.refuse_without(BESIDE_SENTINELS, "WATCHED", &[], lines);
+            draft.refuse_without(BESIDE_SENTINELS, RefusalCode::Watched, &[], lines);
         }
     }
     draft.plan.mind.extend(unknown_managers(&unseen));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::Draft;
-use super::{Fleet, FleetRequest, ValueVerdict, compare, groups, quorum, redis};
+use super::{Fleet, FleetRequest, RefusalCode, ValueVerdict, compare, groups, quorum, redis};
 use crate::core::model::{Group, GroupConfig, GroupName, OwnSettings, Setting, Timestamp, ValueChange};
 use crate::core::pools::PoolName;
 use crate::core::settings::{self, Row, TABLE};
@@ -111,7 +111,7 @@ fn refuse_programs(draft: &mut Draft<'_>) {
         let mut rows = own.settings.iter().map(settings::row);
         if let Some(row) = rows.find(|row| !groups::may_be_in_file(row)) {
             let line = format!("{} cannot be in the file: set it with SENTINEL SET", row.name);
-            draft.refuse("ERR", &[&of], vec![line]);
+            draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
         }
     }
 }
@@ -128,7 +128,11 @@ fn refuse_contradictions(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
         let own_redis = request.fleet.groups.get(*group).map(|group| &group.own.redis);
         let of_pools = pools.iter().map(|pool| request.fleet.pool_settings.get(*pool));
         if let Some(name) = redis::disagreement(of_pools, own_redis) {
-            draft.refuse("ERR", &[&"pools", &pools[0]], vec![contradiction(group, pools, &name)]);
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[&"pools", &pools[0]],
+                vec![contradiction(group, pools, &name)],
+            );
             continue;
         }
         let differs = |name: &str| {
@@ -139,7 +143,11 @@ fn refuse_contradictions(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
         let set = levels.iter().flat_map(|(_, rows)| rows.keys().copied());
         let mut open = set.filter(|name| own.as_ref().is_none_or(|own| !own.contains_key(name)));
         if let Some(name) = open.find(|name| differs(name)) {
-            draft.refuse("ERR", &[&"pools", &pools[0]], vec![contradiction(group, pools, name)]);
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[&"pools", &pools[0]],
+                vec![contradiction(group, pools, name)],
+            );
         }
     }
 }
@@ -200,7 +208,7 @@ pub(super) fn plan_group(
                     ),
                     "To apply the file: --overwrite".to_owned(),
                 ];
-                draft.refuse("CONFLICT", &[&"groups", &group.name, &row.name], lines);
+                draft.refuse(RefusalCode::Conflict, &[&"groups", &group.name, &row.name], lines);
             }
             ValueVerdict::Apply | ValueVerdict::Keep | ValueVerdict::Conflict => match wanted {
                 Some(settings) => {

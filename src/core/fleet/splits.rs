@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::plan::{Draft, FleetPlanLine, Unfinished};
 use super::settings::{FileSettings, own_of};
-use super::{FleetGroup, FleetRequest, discard_options};
+use super::{FleetGroup, FleetRequest, RefusalCode, discard_options};
 use crate::core::failover_planner::Elsewhere;
 use crate::core::model::{Address, FailoverRegion, Group, GroupName};
 use crate::core::planned_work::{GroupData, Waits, check_members, waits_for_group};
@@ -197,7 +197,7 @@ pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &Fleet
             ),
             "  its instances can change when that is done: cfgserver changes".to_owned(),
         ];
-        return draft.refuse("CANNOTSPLIT", &[&"groups", name], lines);
+        return draft.refuse(RefusalCode::CannotSplit, &[&"groups", name], lines);
     }
     let instance = |address: &Address| Unfinished {
         group: name.clone(),
@@ -265,7 +265,7 @@ fn plan_group(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>
     if !faults.is_empty() {
         let mut lines = vec![format!("group {} cannot be split:", group.name)];
         lines.extend(faults.into_iter().map(|fault| format!("  {fault}")));
-        return draft.refuse("CANNOTSPLIT", &[&"groups", &group.name], lines);
+        return draft.refuse(RefusalCode::CannotSplit, &[&"groups", &group.name], lines);
     }
     let kin: BTreeSet<GroupName> = parts
         .iter()

@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use super::{Format, NodePage, page};
 use crate::core::api::NodeStatus;
 use crate::core::resp::Reply;
-use crate::core::sentinel::errors;
+use crate::core::sentinel::errors::ReplyKind;
 
 /// Smaller bodies fit into one packet anyway.
 const COMPRESSED_FROM: usize = 1_400;
@@ -41,21 +41,12 @@ named_enum! {
 
 impl Status {
     fn of_error(error: &str) -> Self {
-        let code = error.split(' ').next().unwrap_or_default();
-        match code {
+        match ReplyKind::of(error) {
+            ReplyKind::LoginRequired | ReplyKind::WrongPassword => Self::LoginRequired,
             // Perhaps no user has a password: a browser must not ask for one whenever a host is looked at.
-            _ if error == errors::PLANNED_WORK_NEEDS_USER => Self::Forbidden,
-            "NOAUTH" | "WRONGPASS" => Self::LoginRequired,
-            "NOPERM" => Self::Forbidden,
-            "LOADING" => Self::Unavailable,
-            _ if [errors::NO_LEADER, errors::OUTCOME_UNKNOWN].contains(&error) => Self::Unavailable,
-            _ if [errors::NO_SUCH_MASTER, errors::NO_SUCH_POOL].contains(&error) => Self::NotFound,
-            _ if [errors::UNKNOWN_OBJECT, errors::UNKNOWN_HOST]
-                .iter()
-                .any(|text| error.starts_with(text)) =>
-            {
-                Self::NotFound
-            }
+            ReplyKind::UserRequired | ReplyKind::NotPermitted => Self::Forbidden,
+            ReplyKind::Loading | ReplyKind::NoLeader | ReplyKind::OutcomeUnknown => Self::Unavailable,
+            ReplyKind::NoSuchGroup | ReplyKind::NoSuchPool | ReplyKind::NoSuchName => Self::NotFound,
             _ => Self::BadRequest,
         }
     }

@@ -81,6 +81,20 @@ pub struct DrainRow {
     pub longest_pause_ms: Age,
 }
 
+impl DrainRow {
+    const PROXY: &str = "proxy ";
+
+    /// A proxy as the subject of a line in [`waits`](Self::waits). Part of the wire format.
+    pub(super) fn proxy(address: &str) -> String {
+        format!("{}{address}", Self::PROXY)
+    }
+
+    /// Whether the next step waits for a proxy. Nodes of every release send only the text.
+    pub fn waits_for_proxy(&self) -> bool {
+        self.waits.iter().any(|why| why.starts_with(Self::PROXY))
+    }
+}
+
 /// How far a drain is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

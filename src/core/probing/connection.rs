@@ -44,6 +44,8 @@ pub enum FailureKind {
     Closed,
     /// The instance refused the user or the password.
     Login,
+    /// One side does not accept the certificate of the other.
+    Certificate,
     /// Nothing: this node cannot open connections, for this reason.
     OwnWant(String),
     Other,

@@ -248,8 +248,8 @@ impl InstanceProbe {
             self.pause.reset();
         }
         let mut pause_ms = self.pause.take(period_ms);
-        if failure.kind == FailureKind::Login {
-            if refuses_this_node(&failure.text) {
+        if matches!(failure.kind, FailureKind::Login | FailureKind::Certificate) {
+            if failure.kind == FailureKind::Certificate || refuses_this_node(&failure.text) {
                 self.detector.answered(PingAnswer::Locked, now);
             }
             pause_ms = AUTH_PAUSE_MS;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::core::detection::AskError;
 use crate::core::model::{Address, Age, Group, Instant};
 use crate::core::redis_settings::{RedisSetting, find};
 use crate::core::rollout::WantedSettings;
@@ -20,7 +21,7 @@ pub enum SeenSettings {
     /// The values by name; `None` where its version has no such setting.
     Values(BTreeMap<&'static str, Option<String>>),
     /// It did not answer; why.
-    Silent(Arc<str>),
+    Silent(AskError),
     /// It refuses CONFIG to this login, or knows it by another name; its error text.
     Refuses(Arc<str>),
 }
@@ -52,7 +53,7 @@ impl SeenSettings {
                     return Self::Refuses(text.into());
                 }
                 Err(text) if text.starts_with("ERR unknown") => return Self::Refuses(text.into()),
-                Err(text) => return Self::Silent(text.into()),
+                Err(text) => return Self::Silent(AskError::of_reply(&text)),
             };
         }
         Self::Values(values)
@@ -176,7 +177,7 @@ mod tests {
     fn the_values_of_an_instance_outlast_a_short_silence() {
         let (address, at) = ("10.1.0.1:6401".parse().unwrap(), |ms| Instant::default().plus(ms));
         let values = |value: &str| SeenSettings::Values(BTreeMap::from([("maxmemory", Some(value.to_owned()))]));
-        let silent = SeenSettings::Silent("connection reset".into());
+        let silent = SeenSettings::Silent(AskError::other("connection reset"));
         let mut known = KnownSettings::default();
         known.put(address, values("1"), at(0));
         // A person reads the plan for a minute.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Permit, RolloutView, SeenSettings, instances, is_paused, of_group};
-use crate::core::detection::unknown_because;
 use crate::core::model::{Address, Age};
 use crate::core::state::{Rollout, RolloutStage};
 
@@ -92,7 +91,7 @@ impl SettingsReport {
                 let place = format!("{address} ({})", group.name);
                 let reason = match look.known.get(address) {
                     None => Some("was not asked yet".to_owned()),
-                    Some(SeenSettings::Silent(error)) => Some(unknown_because(error)),
+                    Some(SeenSettings::Silent(error)) => Some(error.predicate()),
                     Some(SeenSettings::Refuses(error)) => Some(format!("refuses CONFIG: {error}")),
                     Some(seen) => {
                         let differences = seen.differences(&wanted);

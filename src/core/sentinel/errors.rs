@@ -3,6 +3,7 @@
 //! Texts that Sentinel has are Sentinel's, byte for byte: clients and automation compare them. The own ones are
 //! at the end.
 
+mod kind;
 mod users;
 
 use std::fmt::Display;
@@ -10,6 +11,7 @@ use std::fmt::Display;
 use crate::core::model::GroupConfig;
 use crate::core::resp::Reply;
 
+pub use kind::{ReplyKind, split_code};
 pub use users::*;
 
 /// Longest part of a name or of arguments that an error repeats, in bytes.

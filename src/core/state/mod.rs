@@ -53,7 +53,8 @@ pub use fleet::{AppliedFile, AppliedGroup, BEGUN_SPLITS_LEVEL, FleetChange, NewG
 pub(in crate::core) use groups::OLD_COPIES_LEVEL;
 pub use halves::HalfData;
 pub use history::{
-    Changed, ChangedValue, HISTORY_LEVEL, Happened, History, HistoryRecord, ObjectKind, SwitchKind, Switched,
+    ChangeKind, Changed, ChangedValue, HISTORY_LEVEL, Happened, History, HistoryRecord, ObjectKind, SwitchKind,
+    Switched, TimedValue,
 };
 pub use inherit::Source;
 pub use invariants::check;

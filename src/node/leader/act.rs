@@ -2,6 +2,7 @@
 
 use crate::core::api::{WriteError, WriteReply};
 use crate::core::conversations::{self, JobDone, KeptScan};
+use crate::core::detection::AskError;
 use crate::core::failover_planner::FoundHost;
 use crate::core::leadership::LeaderAction;
 use crate::core::model::{Address, Facts, Group, GroupId, Host};
@@ -30,7 +31,7 @@ pub(super) struct Looked {
 /// What came of a visit.
 pub(super) struct Visited {
     address: Address,
-    result: Result<Facts, String>,
+    result: Result<Facts, AskError>,
 }
 
 /// What came of an order to look through keys, and the connection for the next part.

@@ -128,6 +128,7 @@ pub(super) fn failure(error: LinkError) -> Failure {
         LinkError::Refused => FailureKind::Refused,
         LinkError::Closed => FailureKind::Closed,
         LinkError::Auth(_) => FailureKind::Login,
+        LinkError::Certificate(_) => FailureKind::Certificate,
         LinkError::OwnWant(reason) => FailureKind::OwnWant(reason),
         LinkError::TimedOut | LinkError::Protocol(_) | LinkError::Other(_) => FailureKind::Other,
     };

@@ -17,7 +17,7 @@ use crate::core::api::Requester;
 use crate::core::commands::{Effect, Local, Session, dispatch};
 use crate::core::http::{Format, HttpRequest, HttpResponse, Method, NodePage, Route};
 use crate::core::resp::{Reply, Request};
-use crate::core::sentinel::errors;
+use crate::core::sentinel::errors::{self, ReplyKind};
 use crate::core::view::ListenerMode;
 use crate::platform::net::{Stream, Unmet};
 
@@ -186,7 +186,8 @@ async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<Shared>) -
         None => shared.ask(&mut session, &question).await,
         Some(whole) => shared.ask_whole(&mut session, &question, whole).await,
     };
-    let is_anonymous = request.login.is_none() && matches!(&reply, Reply::Error(error) if error.starts_with("NOPERM"));
+    let is_anonymous = request.login.is_none()
+        && matches!(&reply, Reply::Error(error) if ReplyKind::of(error) == ReplyKind::NotPermitted);
     let response = HttpResponse::of_reply(reply, format);
     match is_anonymous {
         true => response.asking_for_login(),

@@ -23,11 +23,27 @@ pub enum ResyncError {
     /// It has forgotten that part.
     #[error("it would send a copy of all data")]
     WholeCopy,
+    /// A keeper has only later parts of this history.
+    #[error("{}", Self::GONE)]
+    Gone,
     /// Its error text.
     #[error("{0}")]
     Refused(String),
     #[error("unexpected bytes in its replication stream: {0}")]
     Stream(#[from] StreamError),
+}
+
+impl ResyncError {
+    /// The error reply for [`Gone`](Self::Gone). Part of the wire format between keepers.
+    pub const GONE: &str = "NOMASTERLINK that part of the history is gone";
+
+    /// Decodes an error reply to `PSYNC`.
+    pub(super) fn refused(reply: &str) -> Self {
+        match reply {
+            Self::GONE => Self::Gone,
+            _ => Self::Refused(reply.to_owned()),
+        }
+    }
 }
 
 impl HistoryLink {
@@ -40,7 +56,7 @@ impl HistoryLink {
             return Ok(Self { stream, input, reader });
         }
         Err(match reply.strip_prefix('-') {
-            Some(refusal) => ResyncError::Refused(refusal.to_owned()),
+            Some(refusal) => ResyncError::refused(refusal),
             None => ResyncError::WholeCopy,
         })
     }

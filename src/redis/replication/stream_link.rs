@@ -179,7 +179,7 @@ impl CopyEnd {
 
 fn refusal(reply: &str) -> ResyncError {
     match reply.strip_prefix('-') {
-        Some(refusal) => ResyncError::Refused(refusal.to_owned()),
+        Some(refusal) => ResyncError::refused(refusal),
         None if reply.starts_with("+FULLRESYNC") => ResyncError::WholeCopy,
         None => ResyncError::Refused(format!("unexpected reply: {reply}")),
     }

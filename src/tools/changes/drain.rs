@@ -116,11 +116,7 @@ async fn wait_until_ready(
             nodes.complain(&format!(
                 "{hosts} must not be rebooted yet. The drain goes on by itself: cfgserver changes --watch"
             ));
-            if held
-                .iter()
-                .flat_map(|row| &row.waits)
-                .any(|why| why.starts_with("proxy "))
-            {
+            if held.iter().any(|row| row.waits_for_proxy()) {
                 complain!("To go on without a proxy: the same command with --ignore-proxy ADDRESS");
             }
             for host in given {

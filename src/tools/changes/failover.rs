@@ -5,7 +5,7 @@ use clap::Args;
 
 use super::run::{ASK_EVERY, Refused, carry_out, is_confirmed, order};
 use crate::core::model::Age;
-use crate::core::sentinel::errors::NO_SUCH_MASTER;
+use crate::core::sentinel::errors::{ReplyKind, split_code};
 use crate::core::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState};
 use crate::core::text::{count, data_size, span};
 use crate::platform::clock::Clock;
@@ -57,8 +57,8 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -
         let asked = nodes
             .document::<GroupStatus>(&["CFG", "STATUS", &options.group])
             .await?;
-        let group = asked.map_err(|refusal| match refusal.as_str() {
-            NO_SUCH_MASTER => Refused(format!("there is no group {}", options.group)),
+        let group = asked.map_err(|refusal| match ReplyKind::of(&refusal) {
+            ReplyKind::NoSuchGroup => Refused(format!("there is no group {}", options.group)),
             _ => Refused(refusal),
         })?;
         let target = options.target(&group)?;
@@ -146,14 +146,12 @@ async fn coordinate(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyho
             Ok(_) => return Ok(None),
             Err(error) => error.downcast::<Refused>()?.0,
         };
-        if let Some(reason) = refusal.strip_prefix("NOGOODPRIMARY ") {
-            return Ok(Some(reason.to_owned()));
+        match ReplyKind::of(&refusal) {
+            ReplyKind::NoGoodPrimary => return Ok(Some(split_code(&refusal).1.to_owned())),
+            // A replica that begins to follow another instance is not connected for a moment.
+            ReplyKind::NoGoodReplica if clock.now().since(since) < CONNECTS_MS => tokio::time::sleep(ASK_EVERY).await,
+            _ => bail!(Refused(refusal)),
         }
-        // A replica that begins to follow another instance is not connected for a moment.
-        if !refusal.starts_with("NOGOODSLAVE") || clock.now().since(since) >= CONNECTS_MS {
-            bail!(Refused(refusal));
-        }
-        tokio::time::sleep(ASK_EVERY).await;
     }
 }
 

@@ -8,6 +8,7 @@ use super::run::{ASK_EVERY, NeedsOption, Refused, carry_out, change, is_confirme
 use super::{BalanceOptions, MoveOptions, SwitchOptions, TakeoverOptions};
 use crate::core::model::Age;
 use crate::core::planned_work::{BalancePlan, BalanceRow, PlannedRow, SwitchPlan, TakeoverPlan};
+use crate::core::sentinel::errors::ReplyKind;
 use crate::core::status::FleetStatus;
 use crate::core::text::count;
 use crate::platform::clock::Clock;
@@ -91,8 +92,9 @@ pub fn take_over(options: &TakeoverOptions, operator: &Operator, nodes: &Nodes) 
             },
         };
         let words = ["CFG", "REGION", "TAKEOVER", &options.to, "LOST", &lost];
+        let lacks_leader = |Refused(why): &Refused| ReplyKind::of(why) == ReplyKind::NoLeader;
         let plan: TakeoverPlan = match change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await {
-            Err(error) if error.is::<Refused>() && error.to_string().contains("No leader") => {
+            Err(error) if error.downcast_ref().is_some_and(lacks_leader) => {
                 let code = refused(nodes, &error.to_string());
                 nodes.complain(&format!(
                     "If most nodes are lost for good: cfgserver recover on one node of {}, start it, cfgserver changes resume, \

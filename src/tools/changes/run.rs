@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::{ChangesWanted, ForgetProxyOptions, Printing};
 use crate::core::model::{Age, Instant, Timestamp};
 use crate::core::planned_work::{MembersPhase, MembersRow, PlannedStatus};
-use crate::core::sentinel::errors;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::platform::clock::Clock;
 use crate::tools::ask::{Answer, DONE, FAILED, LEFT, USAGE, block_on, document};
 use crate::tools::login::Nodes;
@@ -113,8 +113,7 @@ pub(super) fn is_confirmed(yes: bool, command: &str, question: &str) -> anyhow::
 
 /// Prints why a request was refused; returns the exit code.
 pub(super) fn refused(nodes: &Nodes, why: &str) -> u8 {
-    // Some refusals say themselves what was done, or that this is not known.
-    if why == errors::OUTCOME_UNKNOWN || why.ends_with("Nothing was done") {
+    if ReplyKind::of(why).states_outcome() {
         nodes.complain(&format!("cfgserver: {why}."));
     } else {
         nodes.complain(&format!("cfgserver: {why}\n{NOTHING_DONE}"));
@@ -136,7 +135,7 @@ pub(super) async fn left_by_now(nodes: &Nodes) -> anyhow::Result<PlannedStatus> 
         let is_late = clock.now().since(since) >= SILENT_MS;
         match left(nodes, None).await {
             Ok(Ok(status)) => return Ok(status),
-            Ok(Err(refusal)) if is_late || refusal.starts_with("NOPERM") => bail!(refusal),
+            Ok(Err(refusal)) if is_late || ReplyKind::of(&refusal) == ReplyKind::NotPermitted => bail!(refusal),
             Err(error) if is_late => return Err(error),
             Ok(Err(_)) | Err(_) => tokio::time::sleep(ASK_EVERY).await,
         }

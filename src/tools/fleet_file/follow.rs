@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 use super::run::{AGAIN_MS, PATIENCE_MS, utc};
-use crate::core::fleet::{FleetPlan, FleetPlanLine};
+use crate::core::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
 use crate::core::rollout::SettingsReport;
 use crate::core::state::RolloutStage;
 use crate::core::text::{count, span};
@@ -149,11 +149,12 @@ pub(super) fn moved(plan: &FleetPlan) -> BTreeSet<String> {
 
 /// Whether the same moves are planned anew, or cannot be planned any more.
 pub(super) fn is_given_up(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
-    let codes = ["CANNOTSPLIT", "CANNOTJOIN", "MOVESKEYS"];
-    let is_refused = plan
-        .refused
-        .iter()
-        .any(|refusal| codes.contains(&refusal.code.as_str()));
+    let codes = [
+        RefusalCode::CannotSplit,
+        RefusalCode::CannotJoin,
+        RefusalCode::MovesKeys,
+    ];
+    let is_refused = plan.refused.iter().any(|refusal| codes.contains(&refusal.code));
     !begun.is_empty() && (is_refused || !moved(plan).is_disjoint(begun))
 }
 
@@ -179,9 +180,9 @@ mod tests {
             changes: vec![split],
             ..FleetPlan::default()
         };
-        let refused = |code: &str| FleetPlan {
+        let refused = |code| FleetPlan {
             refused: vec![FleetRefusal {
-                code: code.to_owned(),
+                code,
                 place: Vec::new(),
                 lines: Vec::new(),
                 option: String::new(),
@@ -190,10 +191,10 @@ mod tests {
         };
         let begun = moved(&anew);
         assert_eq!(begun, BTreeSet::from(["new".to_owned()]));
-        assert!(is_given_up(&anew, &begun) && is_given_up(&refused("CANNOTSPLIT"), &begun));
-        assert!(!is_given_up(&refused("ERR"), &begun) && !is_given_up(&FleetPlan::default(), &begun));
+        assert!(is_given_up(&anew, &begun) && is_given_up(&refused(RefusalCode::CannotSplit), &begun));
+        assert!(!is_given_up(&refused(RefusalCode::Invalid), &begun) && !is_given_up(&FleetPlan::default(), &begun));
         assert!(
-            !is_given_up(&refused("CANNOTSPLIT"), &BTreeSet::new()),
+            !is_given_up(&refused(RefusalCode::CannotSplit), &BTreeSet::new()),
             "it had begun nothing"
         );
     }

@@ -17,10 +17,12 @@ use super::{
     ApplyOptions, Detail, Parsed, PlanOptions, SourceFile, parse, show_changes, show_other_modes, show_plan,
     show_refusal, to_toml,
 };
-use crate::core::fleet::{ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, Unfinished};
+use crate::core::fleet::{
+    ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, RefusalCode, Unfinished,
+};
 use crate::core::model::{Age, GroupName, HostPort, Timestamp};
 use crate::core::planned_work::{PlannedStatus, SplitPhase};
-use crate::core::sentinel::errors::OUTCOME_UNKNOWN;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::core::text::have;
 use crate::platform::clock::Clock;
 use crate::platform::complain;
@@ -114,7 +116,7 @@ fn file_name(path: &Path) -> String {
 fn print_refusals(plan: &FleetPlan, parsed: &Parsed, options: &PlanOptions, nodes: &Nodes, node: &HostPort) {
     let files = options.names();
     print_first(&plan.refused, |refusal| {
-        if refusal.code == "WRONGCLUSTER" {
+        if refusal.code == RefusalCode::WrongCluster {
             let wanted = parsed.fleet.cluster.as_deref().unwrap_or_default();
             let id = short(&plan.cluster);
             complain!("cfgserver: {files} is for cluster {wanted}, and {node} belongs to {id}.");
@@ -132,8 +134,7 @@ fn is_reverting(refusal: &FleetRefusal) -> bool {
 
 /// Whether the plan is complete although it is refused: then it is shown.
 fn is_complete(plan: &FleetPlan) -> bool {
-    let mut refused = plan.refused.iter();
-    refused.all(|refusal| refusal.code == "NOTYET" || !refusal.option.is_empty())
+    plan.refused.iter().all(|refusal| !refusal.option.is_empty())
 }
 
 /// The plan of a request. An earlier file is not refused if the operator accepts that.
@@ -211,7 +212,9 @@ pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nod
         operator.introduce(&mut node.link, FLEET_LIMIT).await;
         let mut applied = match node.send("APPLY", &request).await {
             Ok(Ok(applied)) => applied,
-            Ok(Err(refusal)) if refusal == OUTCOME_UNKNOWN => bail!(unknown(&options.names())),
+            Ok(Err(refusal)) if ReplyKind::of(&refusal) == ReplyKind::OutcomeUnknown => {
+                bail!(unknown(&options.names()))
+            }
             Ok(Err(refusal)) => {
                 // Somebody was faster: a new plan says it with the places in the files.
                 request.apply = false;

@@ -15,7 +15,7 @@ use super::{About, StatusOptions, show, show_group};
 use crate::core::model::HostPort;
 use crate::core::planned_work::UnusedRow;
 use crate::core::resp::Reply;
-use crate::core::sentinel::errors::NO_SUCH_MASTER;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::core::status::{Document, FleetStatus, GroupHealth, GroupList, Health, NamedStatus, Source};
 use crate::platform::complain;
 use crate::tools::ask::{DONE, LEFT, Node, block_on, document};
@@ -200,7 +200,7 @@ async fn call<T: Document + DeserializeOwned>(
     let mut node = Node::reach(nodes, place).await?;
     let mut status: T = match document(node.answer(words, CALL_LIMIT).await?)? {
         Ok(status) => status,
-        Err(refusal) if refusal == NO_SUCH_MASTER => bail!(NoSuchGroup),
+        Err(refusal) if ReplyKind::of(&refusal) == ReplyKind::NoSuchGroup => bail!(NoSuchGroup),
         Err(refusal) => bail!(refusal),
     };
     let further: Vec<Vec<Bytes>> = status.further().into_iter().map(|request| request.0).collect();

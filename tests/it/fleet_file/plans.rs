@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cfgserver::core::detection::AskError;
 use cfgserver::core::fleet::{
     FleetPlan, FleetPlanLine, FleetRequest, GroupSample, InstanceFacts, SeenSentinels, Surroundings, plan,
 };
@@ -87,10 +88,10 @@ impl Cluster {
 
     pub(super) fn plan(&self, request: &FleetRequest) -> (FleetPlan, FleetChange) {
         let instances = request.fleet.groups.values().flat_map(|group| &group.instances);
-        let seen: BTreeMap<Address, Result<Facts, String>> =
+        let seen: BTreeMap<Address, Result<Facts, AskError>> =
             instances.map(|at| (*at, Ok(self.newcomer(*at)))).collect();
         let keys = |_: &_| Some(1_000);
-        let found = |(address, facts): (&Address, &Result<Facts, String>)| {
+        let found = |(address, facts): (&Address, &Result<Facts, AskError>)| {
             let found = facts.clone().map(NewcomerInfo::from);
             (*address, found)
         };
@@ -146,7 +147,7 @@ impl Cluster {
     pub(super) fn refusal(&self, request: &FleetRequest) -> (String, String) {
         let (plan, _) = self.plan(request);
         let refusal = plan.refused.first().unwrap_or_else(|| panic!("not refused: {plan:?}"));
-        (refusal.code.clone(), show_refusal(refusal, None, "fleet.toml"))
+        (refusal.code.to_string(), show_refusal(refusal, None, "fleet.toml"))
     }
 }
 

@@ -15,6 +15,7 @@ use std::task::{Poll, Waker};
 
 use cfgserver_core::core::api::{WriteError, WriteReply};
 use cfgserver_core::core::conversations::{self, JobDone, KeptScan};
+use cfgserver_core::core::detection::AskError;
 use cfgserver_core::core::failover_planner::{FoundHost, OrderFault};
 use cfgserver_core::core::fleet::FleetRequest;
 use cfgserver_core::core::leadership::{ConnectionId, Job, News};
@@ -57,7 +58,7 @@ pub(super) enum Purpose {
 enum Done {
     Replied(Result<WriteReply, WriteError>),
     Worked(JobDone),
-    Visited(Address, Result<Facts, String>),
+    Visited(Address, Result<Facts, AskError>),
     Looked(GroupId, (Host, u16), Option<FoundHost>),
     Cleaned(CleanOrder, Result<Cleaned, String>, KeptScan),
     Over,

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::core::model::{Revision, Timestamp};
-use crate::core::state::{Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched};
+use crate::core::model::Revision;
+use crate::core::state::{
+    ChangeKind, Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched, TimedValue,
+};
 use crate::core::text::{self, count, span};
 
 /// Objects that are named where there are more.
@@ -53,7 +55,7 @@ fn changes(changed: &Changed, full: bool) -> Vec<String> {
 
 /// `~ orders-17: quorum 2 -> 3`, or `~ 30 groups: quorum 2 -> 3 (orders-1, orders-2 and 28 more)`
 fn change(value: &ChangedValue, names: &[&Arc<str>], full: bool) -> String {
-    let is_whole = value.option.is_empty();
+    let is_whole = value.change_kind() == ChangeKind::Object;
     let mark = match (&value.before, &value.after) {
         (None, Some(_)) if is_whole => '+',
         (Some(_), None) if is_whole => '-',
@@ -71,13 +73,11 @@ fn change(value: &ChangedValue, names: &[&Arc<str>], full: bool) -> String {
         names if full => names,
         names => &names[..NAMES_SHOWN.min(names.len())],
     };
-    let mut named: Vec<&str> = shown.iter().map(|name| &***name).collect();
-    let more = names.len() - shown.len();
-    let rest = format!("and {more} more");
-    if more > 0 {
-        named.push(&rest);
-    }
-    let named = named.join(", ").replace(", and ", " and ");
+    let named: Vec<&str> = shown.iter().map(|name| &***name).collect();
+    let named = match names.len() - shown.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    };
     if is_whole {
         format!("{mark} {subject}: {named}")
     } else {
@@ -91,10 +91,10 @@ fn what(value: &ChangedValue) -> String {
         value.before.as_deref().map(readable),
         value.after.as_deref().map(readable),
     );
-    match (texts, &**option) {
-        ((Some(text), None) | (None, Some(text)), "") => text,
-        ((None, _), "reset") => "reset".to_owned(),
-        ((Some(gone), _), "reset") => format!("reset, forgot {gone}"),
+    match (texts, value.change_kind()) {
+        ((Some(text), None) | (None, Some(text)), ChangeKind::Object) => text,
+        ((None, _), ChangeKind::Reset) => "reset".to_owned(),
+        ((Some(gone), _), ChangeKind::Reset) => format!("reset, forgot {gone}"),
         ((Some(before), Some(after)), _) if before == after => format!("{option} changed"),
         ((Some(before), Some(after)), _) => format!("{option} {before} -> {after}"),
         ((Some(before), None), _) => format!("{option} {before} -> (none)"),
@@ -105,25 +105,11 @@ fn what(value: &ChangedValue) -> String {
 
 /// The value with a date in place of a Unix time: `until 2026-03-14 06:00:00 UTC`.
 fn readable(value: &str) -> String {
-    const UNTIL: &str = "until ";
-    /// In 2001. Smaller numbers are the year of a date, or the words of an operator.
-    const TIMES_FROM: u64 = 1_000_000_000;
-    let Some((begin, rest)) = value.split_once(UNTIL) else {
+    let Some(TimedValue { head, until, tail }) = TimedValue::parse(value) else {
         return value.to_owned();
     };
-    let end = rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len());
-    match rest[..end]
-        .parse::<u64>()
-        .ok()
-        .filter(|seconds| *seconds >= TIMES_FROM)
-        .and_then(|seconds| seconds.checked_mul(1_000))
-    {
-        Some(ms) => {
-            let (date, time) = Timestamp(ms).date_and_time();
-            format!("{begin}{UNTIL}{date} {time} UTC{}", &rest[end..])
-        }
-        None => value.to_owned(),
-    }
+    let (date, time) = until.date_and_time();
+    format!("{head}{date} {time} UTC{tail}")
 }
 
 fn switch(switched: &Switched) -> String {

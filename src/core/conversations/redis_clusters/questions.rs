@@ -233,7 +233,9 @@ async fn ask_node(
 
 fn no_answer(error: &OrderError) -> NoAnswer {
     match error {
-        OrderError::Link(LinkError::Auth(why)) => NoAnswer::Unreadable(format!("refuses the login: {why}").into()),
+        OrderError::Link(LinkError::Auth(_) | LinkError::Certificate(_)) => {
+            NoAnswer::Unreadable(format!("refuses the login: {error}").into())
+        }
         OrderError::Link(LinkError::Protocol(_) | LinkError::OwnWant(_)) | OrderError::Full => {
             NoAnswer::Unreadable(format!("cannot be asked: {error}").into())
         }
@@ -257,7 +259,7 @@ fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
             .ok_or_else(|| unreadable(format!("replies no text to {command}"))),
     };
     text(0, "INFO", "+info")?;
-    let facts = read_info(replies.first()).map_err(unreadable)?;
+    let facts = read_info(replies.first()).map_err(|error| unreadable(error.to_string()))?;
     if !facts.cluster_enabled {
         return Err(NoAnswer::Missing(
             "is no node of a Redis Cluster: it lacks cluster-enabled yes".into(),

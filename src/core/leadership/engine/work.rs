@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{HandOver, LeaderEngine};
 use crate::core::api::WriteReply;
 use crate::core::defects::{self, Mutation};
+use crate::core::detection::AskError;
 use crate::core::failover_planner::FailoverOptions;
 use crate::core::leadership::LeaderAction;
 use crate::core::leadership::requests::FailoverRequest;
@@ -61,7 +62,7 @@ impl<R> LeaderEngine<R> {
     }
 
     /// A visit to an instance that is no member is over: its INFO, or why there is none.
-    pub fn visited(&mut self, address: Address, result: Result<Facts, String>, now: Instant) {
+    pub fn visited(&mut self, address: Address, result: Result<Facts, AskError>, now: Instant) {
         self.work.visited(address, result, now);
     }
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::access::{Access, admission};
 use super::follows;
 use crate::core::defects::{self, Mutation};
-use crate::core::detection::{databases, refuses_this_node, says_full, unknown_because};
+use crate::core::detection::{AskError, AskErrorKind, databases};
 use crate::core::failover_planner::Elsewhere;
 use crate::core::model::{Address, Facts, Group, Joining, RedisCluster, Role, ServerRelease, Sighting};
 use crate::core::state::{NewMembers, State};
@@ -43,7 +43,7 @@ impl From<Facts> for NewcomerInfo {
 }
 
 /// The instances that are to join, or why one cannot be asked.
-pub type Newcomers = BTreeMap<Address, Result<NewcomerInfo, String>>;
+pub type Newcomers = BTreeMap<Address, Result<NewcomerInfo, AskError>>;
 
 /// What new instances must take over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -164,7 +164,7 @@ fn faults(
     group: &Group,
     address: Address,
     may_discard: bool,
-    found: Option<&Result<NewcomerInfo, String>>,
+    found: Option<&Result<NewcomerInfo, AskError>>,
     data: &GroupData,
 ) -> Result<Joining, Objections> {
     let owner = state.group_at(address).map(|other| &other.name);
@@ -263,24 +263,19 @@ fn faults(
 }
 
 /// Why an instance could not be asked, and what to do where its login or TLS is likely to be the cause.
-fn unasked(group: &Group, error: &str) -> String {
-    let why = unknown_because(error);
-    if refuses_this_node(error) && !says_full(error) {
-        return format!("it {why}: give it the login and the certificates that the other instances of the group have");
-    }
-    // A port without TLS may leave the handshake unanswered.
-    let (by, may_be_down) = match group.config.tls {
-        true => ("by TLS", error.contains("connection refused")),
-        false => (
-            "without TLS",
-            ["connection refused", "timed out"]
-                .iter()
-                .any(|text| error.contains(text)),
-        ),
+fn unasked(group: &Group, error: &AskError) -> String {
+    let why = error.predicate();
+    let by = match (error.kind, group.config.tls) {
+        (AskErrorKind::Denied, _) => {
+            return format!(
+                "it {why}: give it the login and the certificates that the other instances of the group have"
+            );
+        }
+        // With TLS a timeout does not mean that it is down: a port without TLS may leave the handshake unanswered.
+        (AskErrorKind::ConnectionRefused, _) | (AskErrorKind::TimedOut, false) => return format!("it {why}"),
+        (_, true) => "by TLS",
+        (_, false) => "without TLS",
     };
-    if may_be_down {
-        return format!("it {why}");
-    }
     format!("it {why}: the nodes connect {by}, as to the other instances of the group")
 }
 

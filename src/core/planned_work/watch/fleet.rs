@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::{LAGS, Observed, PlannedStep, SILENT, own_on};
 use crate::core::defects::{self, Mutation};
 use crate::core::model::{Address, Group, GroupId, Instant, Times};
+use crate::core::planned_work::DrainRow;
 use crate::core::planned_work::instances::{GroupView, is_dead};
 use crate::core::planned_work::placement::Seen;
 use crate::core::redis_clusters::HostShards;
@@ -75,7 +76,7 @@ impl<'a> Fleet<'a> {
         let mut reasons = Reasons::default();
         for (proxy, follows) in self.seen.proxies(groups) {
             if !follows && !ignored.contains(&proxy) && !defects::is_on(Mutation::ProxiesLeftBehind) {
-                reasons.add(format!("proxy {proxy}"), LAGS);
+                reasons.add(DrainRow::proxy(&proxy), LAGS);
             }
         }
         reasons
@@ -91,7 +92,7 @@ impl<'a> Fleet<'a> {
         let silent = self.seen.silent_proxies(moving).into_keys();
         let silent: Vec<String> = silent.filter(|proxy| !ignored.contains(proxy)).collect();
         for proxy in &silent {
-            reasons.add(format!("proxy {proxy}"), SILENT);
+            reasons.add(DrainRow::proxy(proxy), SILENT);
         }
         !silent.is_empty()
     }

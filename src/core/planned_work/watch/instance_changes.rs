@@ -11,7 +11,7 @@ use outsiders::{has_more_than_primary, is_here};
 
 use super::pace::Pace;
 use super::*;
-use crate::core::detection::unknown_because;
+use crate::core::detection::AskError;
 use crate::core::failover_planner::{self, Elsewhere};
 use crate::core::model::{Facts, Membership, Role};
 use crate::core::planned_work::instance_changes::{Newcomer, judge, members_rows, must_detach};
@@ -42,13 +42,15 @@ const HOST_IS_BUSY: &str = "another copy of these hosts comes first (one per hos
 /// What one leadership knows of instances that are no members.
 #[derive(Debug, Default)]
 pub(super) struct Outsiders {
-    seen: BTreeMap<Address, (Result<Facts, String>, Instant)>,
+    seen: BTreeMap<Address, (Result<Facts, AskError>, Instant)>,
     visiting: BTreeMap<Address, Instant>,
     /// Instances that are being ordered to copy a member.
     ordered: BTreeSet<Address>,
     /// Why the last such order failed, and when.
-    refused: BTreeMap<Address, (String, Instant)>,
+    refused: BTreeMap<Address, (AskError, Instant)>,
     copies: BTreeMap<Address, CopyProgress>,
+    /// Copies of the group under examination that wait for a busy host.
+    queued_copies: usize,
     committed: Last<GroupId, Revision>,
     /// What each group had reached, and since when.
     reached: Last<GroupId, (Revision, MembersPhase)>,
@@ -80,7 +82,7 @@ type BusyHosts = BTreeMap<IpAddr, GroupId>;
 
 impl PlannedWatch {
     /// A visit is over: INFO of the instance, or why there is none.
-    pub fn visited(&mut self, address: Address, result: Result<Facts, String>, now: Instant) {
+    pub fn visited(&mut self, address: Address, result: Result<Facts, AskError>, now: Instant) {
         self.hurry_after_parting(address, now);
         let known = &mut self.outsiders;
         known.visiting.remove(&address);
@@ -127,6 +129,7 @@ impl PlannedWatch {
         let mut ready = Vec::new();
         let mut active = BTreeSet::new();
         let mut former = Vec::new();
+        let mut more_come = false;
         // In the order of the groups, like these.
         let mut unseen = rows.iter_mut();
         for (id, membership) in state.memberships() {
@@ -142,6 +145,12 @@ impl PlannedWatch {
             };
             active.insert(*id);
             self.look_at_group(fleet, &group, membership, &mut busy, &mut ready, row);
+            let queued_copies = std::mem::take(&mut self.outsiders.queued_copies);
+            more_come |= match row.phase {
+                MembersPhase::Copying => true,
+                MembersPhase::Waiting => row.waits.len() == queued_copies,
+                MembersPhase::Copied | MembersPhase::Leaving | MembersPhase::Held => false,
+            };
             let reached = (membership.version, row.phase);
             row.waits_ms = now.since(self.outsiders.reached.since(*id, reached, now));
         }
@@ -153,13 +162,8 @@ impl PlannedWatch {
             }
         }
         // Proxies restart once for all groups that are ready.
-        let more_come = |row: &MembersRow| match row.phase {
-            MembersPhase::Copying => true,
-            MembersPhase::Waiting => row.waits.iter().all(|why| why == HOST_IS_BUSY),
-            MembersPhase::Copied | MembersPhase::Leaving | MembersPhase::Held => false,
-        };
         let proxies = fleet.seen.proxies(&active);
-        let is_batch = ready.len() >= MOVES_AT_ONCE || proxies.is_empty() || !rows.iter().any(more_come);
+        let is_batch = ready.len() >= MOVES_AT_ONCE || proxies.is_empty() || !more_come;
         let moving: BTreeSet<GroupId> = ready.iter().map(|(id, _)| *id).collect();
         let silent = fleet.seen.silent_proxies(&moving).into_keys().next();
         let silent = silent.map(|proxy| format!("proxy {proxy}: {SILENT}"));
@@ -219,7 +223,7 @@ impl PlannedWatch {
             let facts = match self.outsiders.fresh(*address, fleet.now).cloned() {
                 Some(Ok(facts)) => facts,
                 Some(Err(error)) => {
-                    row.waits.push(format!("{address} {}", unknown_because(&error)));
+                    row.waits.push(format!("{address} {}", error.predicate()));
                     self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
                     continue;
                 }
@@ -376,6 +380,7 @@ impl PlannedWatch {
         let is_free = |address: &Address| busy.get(&address.ip).is_none_or(|owner| *owner == group.id);
         let from = sources.into_iter().find(is_free).filter(|_| is_free(&address));
         let Some(from) = from else {
+            self.outsiders.queued_copies += 1;
             return row.waits.push(HOST_IS_BUSY.to_owned());
         };
         busy.insert(address.ip, group.id);

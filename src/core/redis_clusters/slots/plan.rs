@@ -1,7 +1,7 @@
 //! The plan for a goal: which nodes join and leave, which slots move, what that costs, and what speaks against it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::batches::{big_key_bytes, fault_of_move};
 use super::level::{AIM_PERCENT, Owners};
@@ -44,7 +44,16 @@ struct Planner<'a> {
     /// By slot.
     sizes: Vec<SlotSize>,
     sides: Vec<Side<'a>>,
+    described: Described,
     planned: PlannedSlots,
+}
+
+/// What the lines of a plan cover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Described {
+    NodesAndData,
+    /// A new Redis Cluster has no data to move.
+    Nodes,
 }
 
 /// Whether the plan for a goal moves slots, if the shards are not even.
@@ -58,10 +67,15 @@ pub fn needs_sizes(scene: &ClusterScene<'_>, goal: SlotGoal) -> bool {
 }
 
 pub fn plan_slots(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
+    plan(scene, goal, sizes, Described::NodesAndData)
+}
+
+fn plan(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes, described: Described) -> PlannedSlots {
     let mut planner = Planner {
         scene,
         sizes: Vec::from_iter((0..Slots::COUNT).map(|slot| sizes.get(&slot).copied().unwrap_or_default())),
         sides: Vec::new(),
+        described,
         planned: PlannedSlots {
             is_even: true,
             ..PlannedSlots::default()
@@ -82,11 +96,9 @@ pub fn plan_founding(scene: &ClusterScene<'_>) -> PlannedSlots {
         picture.shards.insert(1, Shard { primary, replicas });
     }
     let picture = &picture;
-    let mut planned = plan_slots(&ClusterScene { picture, ..*scene }, SlotGoal::Shape, &SlotSizes::new());
+    let scene = ClusterScene { picture, ..*scene };
+    let mut planned = plan(&scene, SlotGoal::Shape, &SlotSizes::new(), Described::Nodes);
     let first = picture.nodes.values().map(|node| format!("first     {}", node.address));
-    planned
-        .lines
-        .retain(|line| !line.starts_with("slots") && !line.starts_with("memory"));
     planned.lines.splice(0..0, first);
     planned
 }
@@ -94,6 +106,12 @@ pub fn plan_founding(scene: &ClusterScene<'_>) -> PlannedSlots {
 impl<'a> Planner<'a> {
     fn say(&mut self, what: &str, text: String) {
         self.planned.lines.push(format!("{what:9} {text}"));
+    }
+
+    fn say_of_data(&mut self, what: &str, text: String) {
+        if self.described == Described::NodesAndData {
+            self.say(what, text);
+        }
     }
 
     fn plan(&mut self, goal: SlotGoal) -> Result<(), String> {
@@ -303,6 +321,8 @@ impl<'a> Planner<'a> {
             }
         }
         let (mut gets, mut ms, mut atomic) = (vec![0; self.sides.len()], 0, 0);
+        // Each gets one refusal, however many shards give it slots.
+        let mut unfit_takers = BTreeSet::new();
         for ((from, to), slots) in ways {
             let sizes = || slots.iter().map(|slot| self.sizes[usize::from(*slot)]);
             let (bytes, keys) = (
@@ -312,14 +332,7 @@ impl<'a> Planner<'a> {
             let (giver, taker) = (&self.sides[from], &self.sides[to]);
             gets[to] += bytes;
             let fault = fault_of_move(giver.facts, (taker.address, taker.facts), gets[to]);
-            let is_new = |why: &String| {
-                !self
-                    .planned
-                    .refused
-                    .iter()
-                    .any(|known| known.split(' ').next() == why.split(' ').next())
-            };
-            let fault = fault.filter(is_new);
+            let fault = fault.filter(|_| unfit_takers.insert(to));
             self.planned.refused.extend(fault);
             let is_atomic = giver.facts.atomic_way_with(taker.facts).is_some();
             atomic += u64::from(is_atomic);
@@ -352,7 +365,7 @@ impl<'a> Planner<'a> {
             (true, false) => ": no slot that can move brings them closer".to_owned(),
             (false, _) => format!("; then {} and {}", shown(after.1), shown(after.0)),
         };
-        self.say(
+        self.say_of_data(
             what,
             format!("{most} shard {}, {least} {}{then}", shown(before.1), shown(before.0)),
         );
@@ -378,7 +391,7 @@ impl<'a> Planner<'a> {
             "{slots} of {} move with {size} in {steps}: about {time}, {how}",
             Slots::COUNT
         );
-        self.say("slots", text);
+        self.say_of_data("slots", text);
     }
 
     fn describe_big_keys(&mut self, is_atomic: bool) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Changed, ChangedValue, ObjectKind};
+use super::{ChangeKind, Changed, ChangedValue, ObjectKind};
 use crate::core::access::User;
 use crate::core::model::{
     Address, Event, EventKind, Group, GroupConfig, GroupId, Membership, Node, NodeId, OwnSettings, ReadOverride,
@@ -101,7 +101,7 @@ pub(super) fn found(before: &State, after: &State, touched: &Touched, events: &[
                 group(&mut object, old, new, now);
                 let gone = some(gone(old, new));
                 if resets.contains(id) {
-                    object.option("reset", gone, None);
+                    object.option(&ChangeKind::Reset.option(), gone, None);
                 } else if gone.is_some() && new.members.keys().all(|address| old.members.contains_key(address)) {
                     // A member that only has another address is there under that.
                     object.option("instances", gone, None);

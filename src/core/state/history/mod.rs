@@ -8,6 +8,7 @@ mod joined;
 mod misdated;
 mod record;
 mod redis_clusters;
+mod stored_text;
 mod switches;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use crate::core::model::{Age, DAY_MS, Event, GroupName, Revision, Timestamp};
 use crate::core::state::{CLOCKS_DIFFER_MS, Entry, State, Touched};
 
 pub use record::{Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched};
+pub use stored_text::{ChangeKind, TimedValue};
 
 /// The level of the cluster from which on it has a history.
 pub const HISTORY_LEVEL: u32 = 3;

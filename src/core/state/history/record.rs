@@ -195,11 +195,6 @@ impl HistoryRecord {
 }
 
 impl ChangedValue {
-    /// With the number of a shard, the option of a Redis Cluster that names its primary.
-    pub const PRIMARY_OF_SHARD: &str = "primary of shard ";
-    /// The end of that option, unless the nodes have moved the primary by plan.
-    pub const UNPLANNED: &str = " (failover)";
-
     fn size(&self) -> usize {
         let values = [Some(&self.option), self.before.as_ref(), self.after.as_ref()];
         let values = values.into_iter().flatten();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::ChangedValue;
+use super::ChangeKind;
 use super::changes::{Object, inherited, texts};
 use crate::core::model::{
     Address, KnownNodes, OwnSettings, PromotionKind, RedisCluster, ShardMove, ShardNumber, Timestamp,
@@ -46,8 +46,11 @@ fn nodes(object: &mut Object<'_>, old: &KnownNodes, new: &KnownNodes, moving: Op
         if let (Some(shard), Some((_, former))) = (node.shard, former.filter(|(other, _)| *other != id)) {
             let [from, to] = [former, node].map(|node| Some(node.address.to_string()));
             let is_planned = moving.is_some_and(|moving| moving.to == *id && moving.kind == PromotionKind::Planned);
-            let how = if is_planned { "" } else { ChangedValue::UNPLANNED };
-            object.option(&format!("{}{shard}{how}", ChangedValue::PRIMARY_OF_SHARD), from, to);
+            let kind = match is_planned {
+                true => ChangeKind::ShardMove(shard),
+                false => ChangeKind::ShardFailover(shard),
+            };
+            object.option(&kind.option(), from, to);
         }
     }
 }

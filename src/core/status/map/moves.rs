@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::core::model::{Address, Age, ClusterPicture, Group, PromotionKind, RedisCluster, Revision, is_default};
 use crate::core::pools::Split;
 use crate::core::redis_clusters::primary_for;
-use crate::core::state::{ChangedValue, Happened, ObjectKind, State, SwitchKind};
+use crate::core::state::{ChangeKind, ChangedValue, Happened, State, SwitchKind};
 use crate::core::status::Sources;
 
 /// For so long a move is shown after its end.
@@ -141,16 +141,15 @@ fn in_redis_cluster<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> 
 
 /// A shard has another primary.
 fn elected(value: &ChangedValue) -> Option<Move<'_>> {
-    let is_of_shard =
-        value.kind == ObjectKind::RedisCluster && value.option.starts_with(ChangedValue::PRIMARY_OF_SHARD);
-    let name = value.names.first().filter(|_| is_of_shard)?;
+    let kind = match value.change_kind() {
+        ChangeKind::ShardMove(_) => MoveKind::Planned,
+        ChangeKind::ShardFailover(_) => MoveKind::Failover,
+        ChangeKind::Object | ChangeKind::Reset | ChangeKind::Value => return None,
+    };
+    let name = value.names.first()?;
     let (from, to) = (
         value.before.as_ref()?.parse().ok()?,
         value.after.as_ref()?.parse().ok()?,
     );
-    let kind = match value.option.ends_with(ChangedValue::UNPLANNED) {
-        true => MoveKind::Failover,
-        false => MoveKind::Planned,
-    };
     Some(Move::ended(name, kind, from, to))
 }

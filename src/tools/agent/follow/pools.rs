@@ -12,6 +12,7 @@ use super::{Connection, Connector, HANDSHAKE_LIMIT};
 use crate::core::model::Address;
 use crate::core::pools::{PoolName, RegionNetworks, Sides, TopologyReads};
 use crate::core::resp::Reply;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::tools::agent::{Config, NeededGroups, PoolDocument, ReadReplicas, Table};
 use crate::tools::ask::request;
 use crate::tools::replies::{ReplyError, printable};
@@ -94,9 +95,10 @@ fn topology_request(pool: &str, known: Option<&PoolDocument>, home: &Home) -> Ve
 
 /// Reads the reply, for a proxy that is at `home`. The topology of another cluster is an error: its servers have other data.
 fn read_topology(pool: &str, cluster: &str, home: &Home, reply: &Reply) -> Result<PoolReply, ReplyError> {
+    let is_missing = |kind: ReplyKind| kind == ReplyKind::NoSuchPool || kind.is_unknown_request();
     let sent: SentTopology = match reply {
         Reply::Simple(_) => return Ok(PoolReply::Unchanged),
-        Reply::Error(text) if text.contains("No such pool") || text.starts_with("ERR unknown") => {
+        Reply::Error(text) if is_missing(ReplyKind::of(text)) => {
             return Ok(PoolReply::Missing);
         }
         Reply::Error(text) => return Ok(PoolReply::Refused(printable(text))),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::core::model::{Address, Age, NodeId, Revision};
 use crate::core::resp::Reply;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::tools::agent::Route;
 use crate::tools::agent::follow::SwitchKind;
 use crate::tools::replies::{Fields, Info, ReplyError, list, refusal};
@@ -102,7 +103,7 @@ pub(super) fn read_members(primary: Address, reply: &Reply) -> BTreeSet<Address>
 }
 
 fn is_unknown_group(error: &str) -> bool {
-    error.contains("No such master")
+    ReplyKind::of(error) == ReplyKind::NoSuchGroup
 }
 
 /// The address of an instance, if clients can connect to it.

@@ -16,6 +16,7 @@ use crate::core::model::{Instant, Revision, Timestamp};
 use crate::core::proxies::{HANGS, NAMED, RESTS, char_word, is_localhost};
 use crate::core::resp::Reply;
 use crate::core::ring::CharSign;
+use crate::core::sentinel::errors::ReplyKind;
 use crate::platform::clock::Clock;
 use crate::tools::agent::run::{Board, publish};
 use crate::tools::ask::request;
@@ -92,7 +93,8 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
             };
             let mut reply = send(&connector, node, request).await;
             let mut sent = report.clone();
-            while matches!(&reply, Ok(Reply::Error(text)) if text.starts_with("ERR "))
+            let is_malformed = |kind: ReplyKind| kind == ReplyKind::Generic || kind.is_unknown_request();
+            while matches!(&reply, Ok(Reply::Error(text)) if is_malformed(ReplyKind::of(text)))
                 && let Some(earlier) = sent.for_earlier_nodes()
             {
                 reply = send(&connector, node, |hosts| {
@@ -104,7 +106,8 @@ pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
             pause = match &reply {
                 Ok(Reply::Error(fault)) => {
                     let fault = printable(fault);
-                    let lacks_login = fault.starts_with("NOAUTH") || fault.starts_with("NOPERM");
+                    let kind = ReplyKind::of(&fault);
+                    let lacks_login = kind.asks_for_login() || kind == ReplyKind::NotPermitted;
                     if lacks_login && !std::mem::replace(&mut is_warned, true) {
                         warn!(
                             target: "cfgserver::agent", node, fault,

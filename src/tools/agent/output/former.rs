@@ -279,7 +279,7 @@ async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
                 None => Killed::Some(closed),
             }
         }
-        Err(LinkError::Auth(why)) => Killed::Refused(why),
+        Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => Killed::Refused(error.to_string()),
         Err(_) => Killed::Silent,
     }
 }

@@ -122,7 +122,9 @@ impl Keeper {
                     return Ok(());
                 }
                 Ok([Reply::Error(text)]) => why = format!("{source}: {text}"),
-                Err(LinkError::Auth(text)) => return Err(format!("{source} refuses masterauth: {text}")),
+                Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => {
+                    return Err(format!("{source} refuses masterauth: {error}"));
+                }
                 _ => {}
             }
         }

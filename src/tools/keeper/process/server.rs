@@ -21,12 +21,10 @@ use crate::core::resp::{Decoder, Limits, Protocol, Reply, Request, encode};
 use crate::platform::lock;
 use crate::platform::net::{Listener, Stream};
 use crate::platform::tasks::Tasks;
-use crate::redis::StreamLink;
+use crate::redis::{ResyncError, StreamLink};
 
 /// With this option of `REPLCONF`, a relay of joined pools names the group whose stream it wants.
 pub(super) const RELAY_OPTION: &str = "relay-of";
-/// The refusal for a relay that asks for bytes which the keeper will never have.
-pub(super) const GONE: &str = "that part of the history is gone";
 /// Longest time without a byte from a replica. It acknowledges each second.
 const SILENCE: Duration = Duration::from_secs(60);
 /// How long a replica waits that is ahead of the keeper.
@@ -313,7 +311,7 @@ async fn serve_relay(
     if offered.offer != Offer::Stream && earlier.is_none() {
         let (source, is_gone) = (kept.source(), kept.history().extent().began_behind(id, from));
         let why = match (source.connected, source.fault) {
-            (Some(_), _) if is_gone => GONE.to_owned(),
+            (Some(_), _) if is_gone => return send(&mut stream, &Reply::error(ResyncError::GONE)).await,
             (None, Some(fault)) => format!("it receives nothing of {group}: {fault}"),
             _ => format!("it does not have the present history of {group} yet"),
         };

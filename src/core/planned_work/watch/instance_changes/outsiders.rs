@@ -6,7 +6,7 @@ use crate::core::state::HalfData;
 use crate::core::text::count;
 
 impl Outsiders {
-    pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<Facts, String>> {
+    pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<Facts, AskError>> {
         let (seen, at) = self.seen.get(&address)?;
         (now.since(*at) <= SEEN_MS_MAX).then_some(seen)
     }

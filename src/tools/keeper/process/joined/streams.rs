@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::super::kept::Kept;
-use super::super::server::{GONE, RELAY_OPTION};
+use super::super::server::RELAY_OPTION;
 use super::Halt;
 use super::primary::REPLY_LIMIT;
 use crate::core::joined::{Unit, Units};
@@ -80,7 +80,7 @@ impl Feed {
                     });
                 }
                 Ok(Ok(_)) => "it has another history".to_owned(),
-                Ok(Err(ResyncError::Refused(why))) if why.ends_with(GONE) => continue,
+                Ok(Err(ResyncError::Gone)) => continue,
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => "no reply".to_owned(),
             };

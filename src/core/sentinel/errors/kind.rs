@@ -1,0 +1,142 @@
+//! The meaning of an error reply of a node: the only place that reads these texts.
+
+use super::{
+    MOVED, NO_LEADER, NO_SUCH_MASTER, NO_SUCH_POOL, OUTCOME_UNKNOWN, PLANNED_WORK_NEEDS_USER, UNKNOWN_HOST,
+    UNKNOWN_OBJECT,
+};
+
+/// The error replies that callers distinguish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplyKind {
+    /// The node has not caught up with its cluster.
+    Loading,
+    LoginRequired,
+    /// The request needs a user with a password, which the cluster may not have.
+    UserRequired,
+    WrongPassword,
+    NotPermitted,
+    /// The primary cannot take part in a coordinated failover.
+    NoGoodPrimary,
+    NoGoodReplica,
+    NoLeader,
+    /// The write may or may not have been applied.
+    OutcomeUnknown,
+    /// The group changed while the request was decided.
+    GroupChanged,
+    NoSuchGroup,
+    NoSuchPool,
+    /// No object or host has the name.
+    NoSuchName,
+    UnknownCommand,
+    UnknownSubcommand,
+    TooManyClients,
+    /// Any other error with the code `ERR`.
+    Generic,
+    /// An error with another code.
+    Other,
+}
+
+/// Errors that share their code with others, by the start of their text. Part of the wire format: every release sends these.
+const BY_TEXT: [(&str, ReplyKind); 11] = [
+    (PLANNED_WORK_NEEDS_USER, ReplyKind::UserRequired),
+    (NO_LEADER, ReplyKind::NoLeader),
+    (OUTCOME_UNKNOWN, ReplyKind::OutcomeUnknown),
+    (MOVED, ReplyKind::GroupChanged),
+    (NO_SUCH_MASTER, ReplyKind::NoSuchGroup),
+    (NO_SUCH_POOL, ReplyKind::NoSuchPool),
+    (UNKNOWN_OBJECT, ReplyKind::NoSuchName),
+    (UNKNOWN_HOST, ReplyKind::NoSuchName),
+    ("ERR unknown command", ReplyKind::UnknownCommand),
+    ("ERR unknown subcommand", ReplyKind::UnknownSubcommand),
+    ("ERR max number of clients", ReplyKind::TooManyClients),
+];
+
+impl ReplyKind {
+    /// Classifies the text of an error reply.
+    pub fn of(error: &str) -> Self {
+        if let Some((_, kind)) = BY_TEXT.iter().find(|(start, _)| error.starts_with(start)) {
+            return *kind;
+        }
+        match split_code(error).0 {
+            "LOADING" => Self::Loading,
+            "NOAUTH" => Self::LoginRequired,
+            "WRONGPASS" => Self::WrongPassword,
+            "NOPERM" => Self::NotPermitted,
+            "NOGOODPRIMARY" => Self::NoGoodPrimary,
+            "NOGOODSLAVE" => Self::NoGoodReplica,
+            "ERR" => Self::Generic,
+            _ => Self::Other,
+        }
+    }
+
+    /// Whether the code is `NOAUTH`.
+    pub fn asks_for_login(self) -> bool {
+        matches!(self, Self::LoginRequired | Self::UserRequired)
+    }
+
+    /// Whether the text states what was done, or that this is unknown.
+    pub fn states_outcome(self) -> bool {
+        matches!(self, Self::NoLeader | Self::GroupChanged | Self::OutcomeUnknown)
+    }
+
+    /// Whether the node's release lacks the request.
+    pub fn is_unknown_request(self) -> bool {
+        matches!(self, Self::UnknownCommand | Self::UnknownSubcommand)
+    }
+}
+
+/// The code of an error reply, and its message.
+pub fn split_code(error: &str) -> (&str, &str) {
+    error.split_once(' ').unwrap_or((error, ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::*;
+
+    #[test]
+    fn the_replies_of_a_node_have_their_kind() {
+        let unfit = [("10.0.0.2:6379".to_owned(), "loading its data".to_owned())];
+        for (reply, kind) in [
+            (Reply::error(LOADING), ReplyKind::Loading),
+            (Reply::error(OUTRUN), ReplyKind::Loading),
+            (Reply::error(LOGIN_REQUIRED), ReplyKind::LoginRequired),
+            (Reply::error(PLANNED_WORK_NEEDS_USER), ReplyKind::UserRequired),
+            (command_denied("cfg|changes"), ReplyKind::NotPermitted),
+            (no_good_primary(""), ReplyKind::NoGoodPrimary),
+            (no_good_primary("it is down"), ReplyKind::NoGoodPrimary),
+            (no_good_replica(&unfit), ReplyKind::NoGoodReplica),
+            (unknown_object("x", None), ReplyKind::NoSuchName),
+            (no_such_host(b"x"), ReplyKind::NoSuchName),
+            (unknown_command(&["X"]), ReplyKind::UnknownCommand),
+            (unknown_subcommand("CFG", b"X"), ReplyKind::UnknownSubcommand),
+            (subcommand_shape("CFG", b"FLEET"), ReplyKind::UnknownSubcommand),
+            (refused("region 'No leader' has no zones"), ReplyKind::Generic),
+            (Reply::error(FAILOVER_IN_PROGRESS), ReplyKind::Other),
+        ] {
+            assert!(
+                matches!(&reply, Reply::Error(text) if ReplyKind::of(text) == kind),
+                "{reply:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_texts_of_earlier_releases_have_their_kind() {
+        for (text, kind) in [
+            ("ERR No leader can be reached. Nothing was done", ReplyKind::NoLeader),
+            (
+                "ERR The group changed meanwhile. Nothing was done",
+                ReplyKind::GroupChanged,
+            ),
+            (
+                "ERR The outcome is unknown: it may or may not have been done, and it was not retried",
+                ReplyKind::OutcomeUnknown,
+            ),
+            ("ERR No such master with that name", ReplyKind::NoSuchGroup),
+            ("ERR No such pool. CFG POOLS lists them", ReplyKind::NoSuchPool),
+        ] {
+            assert_eq!(ReplyKind::of(text), kind, "{text}");
+        }
+    }
+}
