@@ -1,9 +1,10 @@
 //! `plan`, `apply` and `export` of the program, on real instances.
 
 use std::fs;
+use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use crate::world::{Cluster, Group, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
+use crate::world::{Client, Cluster, Group, Lab, Node, Redis, SOON, Value, cfgserver, shown, wait_until};
 
 struct Operator<'a> {
     lab: &'a Lab,
@@ -267,4 +268,130 @@ fn instances_are_named_in_the_file_in_the_export_and_in_commands() {
     });
     assert!(node.call(&["CFG", "REPLICA", "REMOVE", "shop", &second]).is_ok());
     exports(&[&first, &third]);
+}
+
+/// A node that resolves names, and the group `shop`, which was monitored by address.
+fn monitored_by_address(lab: &Lab) -> (Node, Group) {
+    let node = Node::alone(lab);
+    let group = Group::start(lab, "shop", 1);
+    let port = group.members[0].port.to_string();
+    for words in [
+        &["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"][..],
+        &["SENTINEL", "MONITOR", "shop", "127.0.0.1", &port, "1"],
+    ] {
+        assert!(node.call(words).is_ok(), "{words:?}");
+    }
+    wait_until("the replica is found", SOON, || {
+        node.call(&["SENTINEL", "REPLICAS", "shop"]).items().len() == 1
+    });
+    (node, group)
+}
+
+fn file_with_names(group: &Group) -> String {
+    let names = Vec::from_iter(group.members.iter().map(|one| format!("localhost:{}", one.port)));
+    format!("[groups.shop]\nquorum = 1\ninstances = {names:?}\n")
+}
+
+#[test]
+fn a_file_that_names_the_members_of_an_existing_group_changes_nothing() {
+    let Some(lab) = Lab::open() else { return };
+    let (node, group) = monitored_by_address(&lab);
+    let operator = Operator { lab: &lab, node: &node };
+    let text = file_with_names(&group);
+    for command in [&["plan"][..], &["apply", "--yes"], &["plan"]] {
+        let (code, printed) = operator.run(command, &text);
+        assert!(code == 0 && printed.contains(" is as "), "{command:?}: {printed}");
+    }
+    assert_eq!(node.primary_of("shop"), group.members[0].port);
+}
+
+/// A node that resolves names, and the group `shop`, which a fleet file has made of named instances.
+fn made_of_names(lab: &Lab) -> (Node, Group) {
+    let node = Node::alone(lab);
+    let group = Group::start(lab, "shop", 2);
+    assert!(
+        node.call(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"])
+            .is_ok()
+    );
+    node.apply_fleet(&file_with_names(&group));
+    (node, group)
+}
+
+#[test]
+fn reads_are_switched_and_a_former_member_is_forgotten_by_name() {
+    let Some(lab) = Lab::open() else { return };
+    let (node, group) = made_of_names(&lab);
+    let port = group.members[1].port.to_string();
+    let (replica, stranger) = (format!("localhost:{port}"), format!("other.invalid:{port}"));
+    wait_until("reads of the replica are turned off", SOON, || {
+        node.call(&["CFG", "READS", "shop", &replica, "off"]).is_ok()
+    });
+    let reads = node.call(&["CFG", "READS", "shop"]);
+    let off = reads.items().iter().filter(|one| one.field("reads") == Some("off"));
+    assert_eq!(
+        Vec::from_iter(off.filter_map(|one| one.field("port"))),
+        [&port],
+        "{reads}"
+    );
+    let refused = node.call(&["CFG", "READS", "shop", &stranger, "off"]);
+    assert!(refused.text().starts_with("ERR No such replica"), "{refused}");
+
+    assert!(node.call(&["CFG", "CHANGES", "RESUME"]).is_ok());
+    let removed = node.call(&["CFG", "REPLICA", "REMOVE", "shop", &replica]);
+    assert!(removed.is_ok(), "{removed}");
+    wait_until("the replica has left", SOON, || {
+        node.call(&["SENTINEL", "REPLICAS", "shop"]).items().len() == 1
+    });
+    let monitor = || node.call(&["SENTINEL", "MONITOR", "other", "127.0.0.1", &port, "1"]);
+    assert!(node.call(&["CFG", "REPLICA", "FORGET", &stranger]).is_ok());
+    let taken = monitor();
+    assert!(taken.text().contains("'shop'"), "{taken}");
+    assert!(node.call(&["CFG", "REPLICA", "FORGET", &replica]).is_ok());
+    let freed = monitor();
+    assert!(freed.is_ok(), "{freed}");
+}
+
+/// Relays requests to a node, but rejects `CFG FLEET ... NAMES` as release 0.4.0 does. Returns its port.
+fn without_names_option(lab: &Lab, node: &Node) -> u16 {
+    let (port, mut node) = (lab.port(), node.client());
+    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    // The thread ends with the test process.
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok).map(Client::accepted) {
+            while let Ok(request) = client.read() {
+                let words = Vec::from_iter(request.items().iter().map(Value::text));
+                let reply = match words.as_slice() {
+                    ["CFG", "FLEET", .., "NAMES"] => Value::Error(
+                        "ERR unknown subcommand or wrong number of arguments for 'FLEET'. Try CFG HELP.".to_owned(),
+                    ),
+                    words => node.call(words),
+                };
+                let bytes = match reply {
+                    Value::Error(text) => format!("-{text}\r\n"),
+                    Value::Bulk(text) => format!("${}\r\n{text}\r\n", text.len()),
+                    other => panic!("{words:?}: {other}"),
+                };
+                client.send_bytes(bytes.as_bytes()).unwrap();
+            }
+        }
+    });
+    port
+}
+
+#[test]
+fn an_export_from_a_node_without_the_names_option_has_addresses() {
+    let Some(lab) = Lab::open() else { return };
+    let (node, group) = made_of_names(&lab);
+    let port = group.members[0].port;
+    let operator = Operator { lab: &lab, node: &node };
+    assert!(operator.export().contains(&format!("\"localhost:{port}\"")));
+    let older = format!("127.0.0.1:{}", without_names_option(&lab, &node));
+    let output = cfgserver()
+        .args(["export", "--format", "toml", "--node", &older])
+        .output();
+    let (code, exported) = shown(&output.unwrap());
+    assert!(
+        code == 0 && exported.contains(&format!("\"127.0.0.1:{port}\"")),
+        "{exported}"
+    );
 }
