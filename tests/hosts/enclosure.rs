@@ -10,6 +10,8 @@ const INSIDE: &str = "HOSTS_RUNNER_INSIDE";
 pub(crate) const FOLDER: &str = "/run/hosts";
 /// The binary under test, as it was when the run began: a build meanwhile changes nothing.
 pub(crate) const BINARY: &str = "/run/hosts/cfgserver";
+/// The file that is mounted on `/etc/hosts`.
+pub(crate) const NAMES: &str = "/run/names";
 /// Names another program to test than the one that was built with the runner.
 const GIVEN_BINARY: &str = "CFGSERVER_BIN";
 /// Above what else the machine does, where root may say so: a starved runner measures the machine.
@@ -104,8 +106,8 @@ pub(crate) fn furnish() {
     std::fs::create_dir_all("/run/netns").unwrap();
     std::fs::create_dir_all(FOLDER).unwrap();
     // Agents write the names of servers there, and not into the file of this machine.
-    std::fs::copy("/etc/hosts", "/run/names").unwrap();
-    run("mount --bind /run/names /etc/hosts");
+    std::fs::copy("/etc/hosts", NAMES).unwrap();
+    run(&format!("mount --bind {NAMES} /etc/hosts"));
     let given = std::env::var_os(GIVEN_BINARY).unwrap_or_else(|| env!("CARGO_BIN_EXE_cfgserver").into());
     std::fs::copy(given, BINARY).unwrap();
 }

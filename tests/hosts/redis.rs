@@ -90,6 +90,12 @@ impl Redis {
                 .is_some_and(|answer| refuses(answer.text()))
     }
 
+    pub(crate) fn run_id(&self) -> Option<String> {
+        let info = self.call(&["INFO", "server"])?;
+        let id = info.text().lines().find_map(|line| line.strip_prefix("run_id:"))?;
+        Some(id.to_owned())
+    }
+
     fn replication(&self) -> Option<String> {
         Some(self.call(&["INFO", "replication"])?.text().to_owned())
     }

@@ -11,6 +11,7 @@ use crate::kills;
 use crate::moment::{last, ms};
 use crate::moves;
 use crate::options::Options;
+use crate::redis::{Group, Redis};
 use crate::regions;
 use crate::report::{FaultReport, Report};
 use crate::scene::Scene;
@@ -65,6 +66,7 @@ pub(crate) fn run(options: &Options, words: &[String]) -> ExitCode {
             regions::begin(&mut scene);
         }
         last(scene.chance.within(0, AMID_MOVE_MS));
+        let processes = run_ids(&scene);
         let mut found = strike(&mut scene, &watch, &mut judge, fault, report.faults.len() + 1);
         if let Err(why) = moves {
             found.violate(format!("groups cannot move: {why}"));
@@ -72,7 +74,7 @@ pub(crate) fn run(options: &Options, words: &[String]) -> ExitCode {
         tell(&found);
         let is_stuck = found.well_ms.is_none();
         if !is_stuck {
-            brakes.release(&mut scene, &watch, &found);
+            brakes.release(&mut scene, &watch, &found, &processes);
         }
         report.faults.push(found);
         report.ran_ms = ms();
@@ -111,18 +113,29 @@ fn prove(scene: &mut Scene, watch: &Watch) -> ExitCode {
     ExitCode::from(u8::from(unnoticed > 0))
 }
 
-/// Two automatic switches of a group in an hour are free, the next is held back for longer and longer. A run wants
-/// more of them, so it gives the group a new life in time.
+/// The run id of each member, by group.
+type RunIds = Vec<Vec<Option<String>>>;
+
+fn run_ids(scene: &Scene) -> RunIds {
+    let of_group = |group: &Group| group.members.iter().map(Redis::run_id).collect();
+    scene.groups.iter().map(of_group).collect()
+}
+
+/// The false alarms of each group. After two in an hour, the brake on flapping delays the next failover. Partitions and frozen
+/// primaries cause many more, so the group is monitored anew in time. Crashes are not counted: they must never engage the brake.
 #[derive(Default)]
 struct Brakes(Vec<usize>);
 
 impl Brakes {
     const FREE: usize = 2;
 
-    fn release(&mut self, scene: &mut Scene, watch: &Watch, fault: &FaultReport) {
+    fn release(&mut self, scene: &mut Scene, watch: &Watch, fault: &FaultReport, before: &RunIds) {
         self.0.resize(fault.groups.len(), 0);
+        let after = run_ids(scene);
         for (place, group) in fault.groups.iter().enumerate() {
-            self.0[place] += group.switches;
+            let members = before[place].iter().zip(&after[place]);
+            let crashes = members.filter(|(before, after)| before != after).count();
+            self.0[place] += group.switches.saturating_sub(crashes);
             if self.0[place] >= Self::FREE {
                 self.0[place] = 0;
                 let mut ledgers: Vec<_> = watch.desks.iter().map(|desk| desk.hold()).collect();

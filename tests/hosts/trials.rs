@@ -6,8 +6,21 @@ use libtest_mimic::Trial;
 
 use crate::{guides, operate};
 
-/// Fixed rounds instead of a duration, so that a slow machine tests as much as a fast one.
-const OPERATE: [&str; 5] = [operate::WORD, "--seed", "1", "--steps", "1,2,3"];
+/// Fixed rounds instead of a duration, so that a slow machine tests as much as a fast one. They are named, because a new kind of
+/// step reorders the rounds of every seed.
+const OPERATE: [&str; 11] = [
+    operate::WORD,
+    "--seed",
+    "1",
+    "--steps",
+    "1,2,3",
+    "--step",
+    "kill-node,second-primary,mishap",
+    "--step",
+    "node-clock,drain",
+    "--step",
+    "restart-agent,kill-primary",
+];
 
 pub(crate) fn all() -> Vec<Trial> {
     let guides = guides::ALL.map(|(name, _)| trial(&format!("guides::moving_from_{name}"), &[guides::WORD, name]));

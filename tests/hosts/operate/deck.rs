@@ -5,8 +5,7 @@
 use super::steps::Step;
 use crate::chance::Chance;
 
-/// Decides the order of the rounds, which all seeds share. With this one, the first minute of seed 1 has a switch of the region, a cut link,
-/// and work in the Redis Clusters.
+/// Decides the order of the rounds, which all seeds share.
 const ORDER: u64 = 368;
 /// The fractional part of the golden ratio, of 2^32: places of successive seeds are far from each other.
 const SPREAD: u64 = 2_654_435_769;

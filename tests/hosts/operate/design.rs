@@ -25,6 +25,10 @@ pub(crate) const POOLS: [(&str, &str); 3] = [("orders", "ketama"), ("sessions", 
 /// The pool whose servers are split. Its clients write through proxies only: each key has its server.
 pub(crate) const SPLIT_POOL: &str = "sigma";
 
+/// The group setting that limits the wait for instances with more data, and its value where the wait is short.
+pub(crate) const ACCEPT_LOSS: &str = "accept-loss-after-milliseconds";
+pub(crate) const ACCEPT_LOSS_MS: u64 = 10_000;
+
 /// What a group is made of.
 pub(crate) struct Design {
     pub(crate) name: &'static str,
@@ -33,6 +37,10 @@ pub(crate) struct Design {
     pub(crate) is_secret: bool,
     pub(crate) has_tls: bool,
     pub(crate) has_log: bool,
+    /// Its instances announce host names, and the fleet file lists them by these.
+    pub(crate) has_names: bool,
+    /// A failover waits only [`ACCEPT_LOSS_MS`] for instances with more data.
+    pub(crate) has_short_wait: bool,
 }
 
 const fn design(name: &'static str, release: Release, size: usize) -> Design {
@@ -43,14 +51,26 @@ const fn design(name: &'static str, release: Release, size: usize) -> Design {
         is_secret: false,
         has_tls: false,
         has_log: false,
+        has_names: false,
+        has_short_wait: false,
     }
 }
 
 pub(crate) const DESIGNS: [Design; 14] = [
     design("orders-1", Release::Redis6, 2),
-    design("orders-2", Release::Redis7, 3),
-    design("orders-3", Release::Redis8, 2),
-    design("orders-4", Release::Valkey8, 3),
+    Design {
+        has_names: true,
+        has_short_wait: true,
+        ..design("orders-2", Release::Redis7, 3)
+    },
+    Design {
+        has_names: true,
+        ..design("orders-3", Release::Redis8, 2)
+    },
+    Design {
+        has_short_wait: true,
+        ..design("orders-4", Release::Valkey8, 3)
+    },
     Design {
         is_secret: true,
         ..design("sessions-1", Release::Valkey9, 2)
@@ -74,6 +94,7 @@ pub(crate) const DESIGNS: [Design; 14] = [
     },
     Design {
         has_log: true,
+        has_names: true,
         ..design("stock", Release::Redis8, 3)
     },
     Design {
@@ -81,7 +102,10 @@ pub(crate) const DESIGNS: [Design; 14] = [
         is_secret: true,
         ..design("carts", Release::Valkey8, 2)
     },
-    design("search", Release::Redis6, 3),
+    Design {
+        has_short_wait: true,
+        ..design("search", Release::Redis6, 3)
+    },
     design("sigma-s1", Release::Redis7, 3),
     design("sigma-s2", Release::Redis8, 2),
 ];
@@ -107,6 +131,12 @@ pub(crate) fn region_of(ip: Ipv4Addr) -> Option<Region> {
     };
     let is_there = |(name, own, _): &&(&str, u8, Region)| *own == network || Some(name) == zone;
     ZONES.iter().find(is_there).map(|(.., region)| *region)
+}
+
+/// The name of a host in the enclosure's `/etc/hosts`.
+pub(crate) fn host_name(ip: Ipv4Addr) -> String {
+    let [.., network, number] = ip.octets();
+    format!("host-{network}-{number}.fleet.test")
 }
 
 /// Whether clients write to the group without a proxy.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::design::{self, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES};
+use super::design::{self, ACCEPT_LOSS, ACCEPT_LOSS_MS, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES};
 use super::fleet_file::{FleetFile, PoolSection, quoted};
 use super::joined::Joined;
 use super::operator::{self, Done, PASSWORD, USER};
@@ -16,7 +17,7 @@ use super::server::{Access, STARTED, Server};
 use super::shards::Shards;
 use crate::certificates::{Authority, write_key};
 use crate::client::Value;
-use crate::enclosure::FOLDER;
+use crate::enclosure::{FOLDER, NAMES};
 use crate::keeper::Keeper;
 use crate::moment::wait_for;
 use crate::network::{self, Host};
@@ -90,6 +91,7 @@ impl Fleet {
             cuts: Vec::new(),
             authority,
         };
+        publish_names(&fleet.hosts);
         fleet.nodes.iter_mut().for_each(Node::start);
         fleet.start_groups();
         fleet.shards = Shards::start_all(&fleet.hosts, &fleet.programs);
@@ -110,6 +112,10 @@ impl Fleet {
         ];
         wait_for("the operator has a login", FORMED, || {
             fleet.nodes[0].call(&words).filter(Value::is_ok)
+        });
+        wait_for("host names are turned on", FORMED, || {
+            let words = ["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"];
+            operator::ask(&fleet.nodes[0], &words).filter(Value::is_ok)
         });
         fleet.command(&["changes", "resume"]);
         fleet.start_keepers();
@@ -141,6 +147,7 @@ impl Fleet {
             let access = Access {
                 password: design.is_secret.then(|| design::password(design.name)),
                 tls: design.has_tls.then(|| tls.clone()),
+                has_names: design.has_names,
             };
             let options = if design.has_log { "appendonly yes\n" } else { "" };
             let port = FIRST_PORT + u16::try_from(number).unwrap();
@@ -221,6 +228,10 @@ impl Fleet {
         }
         for group in &self.groups {
             self.file.add(group);
+        }
+        for design in DESIGNS.iter().filter(|design| design.has_short_wait) {
+            let settings = &mut self.file.groups.get_mut(design.name).unwrap().section.settings;
+            settings.insert(ACCEPT_LOSS.to_owned(), ACCEPT_LOSS_MS.to_string());
         }
         self.write_shards();
         self.file.joined = self.joined.sections();
@@ -435,6 +446,14 @@ fn hosts() -> Vec<Host> {
     let host =
         |(zone, network, number)| Host::new(&format!("host-{zone}{number}"), Ipv4Addr::new(10, 77, network, number));
     zones.map(host).collect()
+}
+
+/// Adds the hosts to `/etc/hosts`, which the enclosure has replaced by a file of its own.
+fn publish_names(hosts: &[Host]) {
+    let mut file = fs::OpenOptions::new().append(true).open(NAMES).unwrap();
+    for host in hosts {
+        writeln!(file, "{} {}", host.ip, design::host_name(host.ip)).unwrap();
+    }
 }
 
 fn nodes(authority: &Authority) -> Vec<Node> {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use super::fleet::Group;
 use super::operator;
+use super::server::Access;
 use crate::enclosure::FOLDER;
 
 /// Names and values, as they stand in the file.
@@ -29,6 +30,8 @@ pub(crate) struct PoolSection {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupSection {
     pub(crate) instances: Vec<SocketAddr>,
+    /// Decides whether the instances are written by name.
+    access: Access,
     pub(crate) section: Section,
 }
 
@@ -77,8 +80,15 @@ impl FleetFile {
             section.settings.insert("tls".to_owned(), "\"yes\"".to_owned());
         }
         let instances = group.members.iter().map(|member| member.address).collect();
-        self.groups
-            .insert(group.name.clone(), GroupSection { instances, section });
+        let access = group.access.clone();
+        self.groups.insert(
+            group.name.clone(),
+            GroupSection {
+                instances,
+                access,
+                section,
+            },
+        );
     }
 
     pub(crate) fn text(&self) -> String {
@@ -96,8 +106,8 @@ impl FleetFile {
             put_section(&mut text, &format!("pools.{name}"), &first, &pool.section);
         }
         for (name, group) in &self.groups {
-            let instances: Vec<String> = group.instances.iter().map(|one| format!("\"{one}\"")).collect();
-            let first = format!("instances = [{}]\n", instances.join(", "));
+            let instances = quoted(group.instances.iter().map(|one| group.access.written(*one)));
+            let first = format!("instances = {instances}\n");
             put_section(&mut text, &format!("groups.{name}"), &first, &group.section);
         }
         text + "\n" + &self.redis_clusters + &self.joined

@@ -96,7 +96,7 @@ fn run(options: &Options, words: &[String]) -> ExitCode {
         if !options.steps.is_empty() && !options.steps.contains(&number) {
             continue;
         }
-        let steps = options.named().unwrap_or_else(|| deck.round(number));
+        let steps = options.named(number).unwrap_or_else(|| deck.round(number));
         run.chance = deck.chance(number);
         run.clients.pulse.take_ms();
         run.play(number, &steps);

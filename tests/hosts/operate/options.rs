@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::steps::{self, Step};
 
 pub(crate) const USAGE: &str = "\
-usage: scripts/operate [--minutes N] [--seed S] [--joined] [--steps NUMBERS | --step NAMES] [--report FILE]
+usage: scripts/operate [--minutes N] [--seed S] [--joined] [--steps NUMBERS] [--step NAMES]... [--report FILE]
        scripts/operate --list
 
 Three nodes, two regions with keepers, and a dozen groups with clients, on which operators work and misfortune strikes. A round is one
@@ -15,7 +15,8 @@ namespaces.
   --seed S           decides the steps [default: 1]
   --joined           the fleet also has joined pools, with steps of their own
   --steps NUMBERS    exactly these rounds of that seed, such as 3,7, however long they take
-  --step NAMES       only steps of this kind; of several, such as split,cut-link, each begins in the middle of the one before
+  --step NAMES       only steps of this kind; of several, such as split,cut-link, each begins in the middle of the one before.
+                     Given several times, the rounds take turns
   --without NAMES    no steps of these kinds, such as restore,move
   --report FILE      counts what was done and what was under way together, in all runs with this file
   --list             names the kinds
@@ -26,7 +27,8 @@ pub(crate) struct Options {
     pub(crate) seed: u64,
     pub(crate) has_joined: bool,
     pub(crate) steps: Vec<u64>,
-    kinds: Vec<String>,
+    /// The names of the steps of each round.
+    rounds: Vec<Vec<String>>,
     without: Vec<String>,
     pub(crate) report: PathBuf,
     pub(crate) list: bool,
@@ -42,10 +44,11 @@ impl Options {
             .collect()
     }
 
-    /// The steps that every round has, if they were named.
-    pub(crate) fn named(&self) -> Option<Vec<&'static Step>> {
+    /// The steps of a round, numbered from 1, if they were named.
+    pub(crate) fn named(&self, number: u64) -> Option<Vec<&'static Step>> {
+        let names = self.rounds.iter().cycle().nth(usize::try_from(number - 1).ok()?)?;
         let find = |name: &String| steps::all().find(|step| step.name == *name);
-        (!self.kinds.is_empty()).then(|| self.kinds.iter().filter_map(find).collect())
+        Some(names.iter().filter_map(find).collect())
     }
 }
 
@@ -59,7 +62,7 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
         seed: 1,
         has_joined: false,
         steps: Vec::new(),
-        kinds: Vec::new(),
+        rounds: Vec::new(),
         without: Vec::new(),
         report: PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("operate/report.md"),
         list: false,
@@ -73,7 +76,7 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
             "--minutes" => options.minutes = number(value()?)?,
             "--seed" => options.seed = number(value()?)?,
             "--steps" => options.steps = value()?.split(',').map(number).collect::<Result<_, _>>()?,
-            "--step" => options.kinds = value()?.split(',').map(str::to_owned).collect(),
+            "--step" => options.rounds.push(value()?.split(',').map(str::to_owned).collect()),
             "--without" => options.without = value()?.split(',').map(str::to_owned).collect(),
             "--report" => options.report = std::path::absolute(value()?).map_err(|error| error.to_string())?,
             "--joined" => options.has_joined = true,
@@ -82,9 +85,9 @@ pub(crate) fn parse(words: &[String]) -> Result<Options, String> {
             _ => return Err(format!("unknown: {word}")),
         }
     }
-    options.has_joined |= options.kinds.iter().any(|name| is_of_joined(name));
+    options.has_joined |= options.rounds.iter().flatten().any(|name| is_of_joined(name));
     let is_unknown = |name: &&String| steps::all().all(|step| step.name != **name);
-    match options.kinds.iter().chain(&options.without).find(is_unknown) {
+    match options.rounds.iter().flatten().chain(&options.without).find(is_unknown) {
         Some(name) => Err(format!("there is no step {name}: see --list")),
         None => Ok(options),
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use super::clients::Clients;
@@ -53,6 +54,8 @@ pub(crate) struct Run {
 pub(crate) struct Excuses {
     /// Groups that may lose what was written from a moment on.
     pub(crate) forgiven: BTreeMap<usize, u64>,
+    /// Groups that may lose what was written in a span of time, and nothing later.
+    pub(crate) given_up: BTreeMap<usize, RangeInclusive<u64>>,
     /// Primaries that came back with less data or that the operator gave up, and since when what clients wrote there is lost with the role.
     pub(crate) came_back: BTreeMap<SocketAddr, u64>,
     /// Hosts that were cut off together, and when: what clients wrote there since is lost if others took over, and must be counted.
@@ -73,7 +76,8 @@ impl Excuses {
     /// Whether no copy that survives may have this write.
     pub(crate) fn forgives(&self, group: usize, write: &Write) -> bool {
         let is_since = |from: Option<&u64>| from.is_some_and(|from| write.at >= *from);
-        is_since(self.forgiven.get(&group)) || is_since(self.came_back.get(&write.to))
+        let is_given_up = self.given_up.get(&group).is_some_and(|span| span.contains(&write.at));
+        is_given_up || is_since(self.forgiven.get(&group)) || is_since(self.came_back.get(&write.to))
     }
 
     /// Since when groups may have two masters, of which the nodes know only one.
@@ -89,7 +93,8 @@ impl Excuses {
 
     /// Whether a group behind this door may have lost old data.
     pub(crate) fn forgives_pool(&self, fleet: &Fleet, door: &Door) -> bool {
-        let mut groups = self.forgiven.keys().map(|group| &fleet.groups[*group].name);
+        let groups = self.forgiven.keys().chain(self.given_up.keys());
+        let mut groups = groups.map(|group| &fleet.groups[*group].name);
         groups.any(|name| name.starts_with(&door.pool))
     }
 

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::design::host_name;
 use super::releases::{Programs, Release};
 use crate::client::{Client, Value};
 use crate::enclosure::FOLDER;
@@ -12,6 +13,7 @@ use crate::moment::wait_for;
 use crate::network::Host;
 use crate::service::Service;
 use crate::wall_clock::WallClock;
+use crate::writes::ip;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 pub(crate) const STARTED: Duration = Duration::from_secs(60);
@@ -25,6 +27,8 @@ pub(crate) struct Access {
     pub(crate) password: Option<String>,
     /// Files for TLS: the CA, the certificate and its key.
     pub(crate) tls: Option<[PathBuf; 3]>,
+    /// Whether servers announce the names of their hosts, and operators use these.
+    pub(crate) has_names: bool,
 }
 
 impl Access {
@@ -32,6 +36,14 @@ impl Access {
     pub(crate) fn plain(&self, address: SocketAddr) -> SocketAddr {
         let shift = if self.tls.is_some() { PLAIN_PORT } else { 0 };
         (address.ip(), address.port() + shift).into()
+    }
+
+    /// A server as an operator writes it.
+    pub(crate) fn written(&self, address: SocketAddr) -> String {
+        match self.has_names {
+            true => format!("{}:{}", host_name(ip(address)), address.port()),
+            false => address.to_string(),
+        }
     }
 
     /// A connection that is logged in.
@@ -133,6 +145,9 @@ impl Server {
         );
         if let Some(password) = &self.access.password {
             text.push_str(&format!("requirepass {password}\nmasterauth {password}\n"));
+        }
+        if self.access.has_names {
+            text.push_str(&format!("replica-announce-ip {}\n", host_name(self.ip())));
         }
         if let Some([ca, certificate, key]) = &self.access.tls {
             let port = self.address.port();

@@ -9,6 +9,7 @@ mod joined;
 mod keepers;
 mod mishaps;
 mod nodes;
+mod outages;
 mod refusals;
 mod regions;
 mod restarts;
@@ -101,6 +102,8 @@ const OF_EVERY_FLEET: &[Step] = &[
     accident("hang-primary", 1, restarts::hang_primary),
     accident("failed-save", 1, restarts::failed_save),
     accident("power-cut", 1, restarts::power_cut),
+    accident("accepted-loss", 1, outages::wait_runs_out),
+    accident("forced-failover", 1, outages::forced_failover),
     accident("mishap", 1, mishaps::strike),
     accident("kill-node", 1, nodes::kill_node),
 ];
