@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::core::conversations::{Fence, Leaver, OrderConnection, OrderError, within};
 use crate::core::detection::number_in;
-use crate::core::failover_planner::own_writes;
+use crate::core::failover_planner::{own_writes, surplus_of_replica};
 use crate::core::model::{
     Address, Age, Facts, Fork, Group, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
 };
@@ -31,7 +31,7 @@ pub enum Writes {
     GoOn,
 }
 
-/// A master that is about to become a replica.
+/// An instance that is about to copy the primary.
 pub struct Leaving<'a> {
     pub group: &'a Arc<Group>,
     pub address: Address,
@@ -101,6 +101,34 @@ impl Leaving<'_> {
         writes
     }
 
+    /// Commits what a replica has received and the new primary has not. While its link is up, its source has all of that.
+    pub async fn account_replica(&self, facts: &Facts) {
+        let context = self.fence.context;
+        let is_kept = context.state().header().level >= FORKS_LEVEL;
+        let primary = context.sightings().sighting(self.group.id, self.group.primary);
+        let primary = primary
+            .and_then(|sighting| sighting.facts)
+            .filter(|_| is_kept && !facts.primary_link_up);
+        let Some((switch, bytes)) = primary.and_then(|primary| surplus_of_replica(self.group, facts, &primary)) else {
+            return;
+        };
+        // The report about a former primary or its keeper covers these writes, and says more.
+        let is_covered =
+            |known: &Arc<LostWrites>| switch.is_some() && known.switch == switch && known.loss.is_possible();
+        if self.group.lost.as_ref().is_some_and(is_covered) || self.is_new() || !self.fence.may_write(facts) {
+            return;
+        }
+        let lost = LostWrites {
+            instance: self.address,
+            at: context.times().wall,
+            loss: unknown("it was a replica with more than the new primary", Some(bytes)),
+            saved: None,
+            kept: None,
+            switch,
+        };
+        self.commit(lost).await;
+    }
+
     /// What a process has taken since its start, if it is another one than the group knew: what that one had is gone. `None`: nothing.
     async fn read_since_start(&self, why: &str, start: Option<&Fork>) -> Option<(Loss, Option<SavedWrites>)> {
         // With its data it has loaded the end of the history that it goes on from.
@@ -132,7 +160,7 @@ impl Leaving<'_> {
     /// Whether the group never had the instance. One that was its primary may still get writes when it has left.
     fn is_new(&self) -> bool {
         let member = self.group.members.get(&self.address);
-        let was_primary = self.group.switches.iter().any(|switch| switch.from == self.address);
+        let was_primary = self.group.switches_from(self.address).next().is_some();
         member.is_none_or(|member| member.joining) && !was_primary
     }
 

@@ -125,19 +125,20 @@ async fn give(
         },
         limit: Fence::ORDER_LIMIT,
     };
-    let is_former_primary = matches!(
-        order,
-        Order::Follow {
-            disconnect_clients: true,
-            ..
+    let leaving = known.map(|group| Leaving {
+        group,
+        address: id.address,
+        fence,
+    });
+    let writes = match (leaving, &order) {
+        (Some(leaving), Order::Follow { .. }) if connection.facts().role == Role::Primary => {
+            leaving.account(connection).await
         }
-    );
-    let writes = match known.filter(|_| is_former_primary) {
-        Some(group) => {
-            let address = id.address;
-            Leaving { group, address, fence }.account(connection).await
+        (Some(leaving), Order::Follow { .. }) => {
+            leaving.account_replica(connection.facts()).await;
+            Writes::GoOn
         }
-        None => Writes::GoOn,
+        _ => Writes::GoOn,
     };
     let given = AtomicBool::new(false);
     let may_leave = |facts: &Facts| {

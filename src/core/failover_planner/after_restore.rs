@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::core::failover_planner::adopt::{adopt, as_master};
 use crate::core::failover_planner::data::estimate::TOGETHER_MS;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{evidence, group_lineage, related, same_replid, was_primary};
+use crate::core::failover_planner::safety::identity::{evidence, related, same_replid, was_primary};
 use crate::core::model::{Address, Facts, Member, OldCopy, Role};
 use crate::core::state::Command;
 
@@ -47,6 +47,10 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     match (masters.as_slice(), best) {
         ([], Some(best)) => accept(builder, &best, None),
         ([master], Some(best)) if is_back_with_less(&master.2, &best.2) => accept(builder, &best, Some(master)),
+        // The master has only what clients have written since the power cut. It is not recorded, and so not overwritten.
+        ([(_, _, master)], Some(best)) if master.loaded_nothing() && started_together(master, &best.2) => {
+            accept(builder, &best, None)
+        }
         ([(address, member, master)], _) => {
             let is_its = went_on(master, &copy) || is_behind_keeper(builder, *address);
             let is_known = is_its && as_master(builder, *address, member).is_some();
@@ -102,7 +106,7 @@ fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<
     let is_on_record = |(_, member, facts): &&Seen<'_>| {
         let its = facts.lineage.as_ref();
         let is_former = its.is_some_and(|its| group.histories.contains(&its.replid));
-        is_former || related(its, member.lineage.as_ref()) || related(its, group_lineage(group))
+        is_former || related(its, member.lineage.as_ref()) || related(its, group.primary_lineage())
     };
     let (known, new): (Vec<_>, Vec<_>) = copies.iter().partition(is_on_record);
     let newest = if new.is_empty() { known } else { new };
@@ -140,7 +144,11 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
 fn is_back_with_less(master: &Facts, copy: &Facts) -> bool {
     let knows_its_place = master.lineage.as_ref().is_some_and(|lineage| lineage.replid2.is_some());
     let had = master.primary_offset.max(master.second_offset.saturating_sub(1));
-    knows_its_place && had < copy.data_offset() && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
+    knows_its_place && had < copy.data_offset() && started_together(master, copy)
+}
+
+fn started_together(one: &Facts, other: &Facts) -> bool {
+    one.uptime_s.abs_diff(other.uptime_s) <= TOGETHER_MS / 1_000
 }
 
 /// Records a replica as a copy of the group, so that it can be promoted or reinstated like any other; and the last primary as one of the
@@ -420,6 +428,10 @@ mod tests {
             "the record is right"
         );
         assert!(accepted(|_, seen| seen[2].keys = 1).is_none(), "a master with data");
+        let is_written_to = |_: &mut Group, seen: &mut [Facts; 3]| {
+            (seen[2].keys, seen[2].loaded) = (1, crate::core::model::Loaded::Snapshot(0));
+        };
+        assert!(accepted(is_written_to).is_some(), "it loaded nothing");
         fn old_snapshot(seen: &mut [Facts; 3], end: u64) {
             (seen[2].keys, seen[2].primary_offset, seen[2].second_offset) = (1, end, end + 1);
             seen[2].lineage.as_mut().unwrap().replid2 = Some("long ago".into());

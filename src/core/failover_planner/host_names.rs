@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{group_lineage, related, same_replid};
+use crate::core::failover_planner::safety::identity::{related, same_replid};
 use crate::core::failover_planner::{Action, Memory, Scene};
 use crate::core::model::{Address, Age, Facts, Group, Host, HostName, Instant, Member, RunId};
 use crate::core::state::Command;
@@ -201,7 +201,7 @@ pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, memb
 
 fn has_our_history(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
     let its = facts.lineage.as_ref();
-    related(its, member.lineage.as_ref()) || related(its, group_lineage(builder.group))
+    related(its, member.lineage.as_ref()) || related(its, builder.group.primary_lineage())
 }
 
 /// Whether the process replicates from a member, or a recorded replica does from it. A restart from an append-only file leaves no other

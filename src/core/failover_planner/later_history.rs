@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{evidence, group_lineage, same_replid};
+use crate::core::failover_planner::safety::identity::{evidence, same_replid};
 use crate::core::model::{Address, Facts, Member, Role};
 use crate::core::state::Command;
 
@@ -23,7 +23,7 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Comma
     let (address, member, facts) = copies.max_by_key(|(_, _, facts)| facts.data_offset())?;
     let its = facts.lineage.as_ref()?;
     let known = [
-        group_lineage(group),
+        group.primary_lineage(),
         member.lineage.as_ref().filter(|_| member.synced),
         primary.lineage.as_ref(),
     ];

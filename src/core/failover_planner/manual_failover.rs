@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::core::failover_planner::candidates::selection::{Purpose, judge, select};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::record_members::accept_as_candidate;
-use crate::core::failover_planner::{Action, Memory, Scene};
+use crate::core::failover_planner::{Action, Memory, Scene, maintenance};
 use crate::core::model::{Address, FailoverKind, Instant, Mode, Role, RunId, Twin};
 use crate::core::state::Command;
 
@@ -50,7 +50,11 @@ pub fn plan_manual_failover(
     if options.coordinated {
         check_primary(scene, memory, now)?;
     }
-    if options.to == Some(scene.group.primary) {
+    let primary = memory.newest_facts(scene, scene.group.primary);
+    let reinstates = options.to == Some(scene.group.primary);
+    let is_demoted = primary.is_some_and(|(facts, _)| facts.role == Role::Replica);
+    // The state accepts no reinstatement while automatic failover is off.
+    if reinstates && !(options.old_data && is_demoted && !maintenance::is_on(scene)) {
         return Err(FailoverRefusal::IsPrimary);
     }
     if options.to.is_some_and(|to| !scene.group.members.contains_key(&to)) {
@@ -95,6 +99,9 @@ pub fn plan_manual_failover(
         on: scene.group.version,
         kind: if options.coordinated {
             FailoverKind::Coordinated
+        } else if reinstates {
+            // Every release accepts the recorded primary as the candidate of this kind only.
+            FailoverKind::Automatic
         } else {
             FailoverKind::Operator
         },

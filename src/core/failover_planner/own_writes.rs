@@ -1,7 +1,8 @@
 //! Where the history of a stray or former primary leaves that of its group: what it has written from there on, it has alone.
 
 use crate::core::failover_planner::data::estimate::LONG_AGO_MS;
-use crate::core::model::{Address, Facts, Fork, Group, Revision, Switch, Timestamp};
+use crate::core::failover_planner::data::missing_keys::is_only_pings;
+use crate::core::model::{Address, Facts, Fork, Group, Relation, Revision, Switch, Timelines, Timestamp};
 
 /// Why the writes of a process that is gone are not known.
 const RESTARTED: &str = "it was restarted";
@@ -49,7 +50,7 @@ pub fn own_writes(group: &Group, address: Address, own: &Facts, primary: Option<
         return known((None, promoted));
     }
     // A snapshot keeps the history of the process that saved it, too.
-    let was_primary = group.switches.iter().rev().find(|switch| switch.from == address);
+    let was_primary = group.switches_from(address).next_back();
     let is_other = |switch: &&Switch| switch.from_run_id.as_ref().is_some_and(|run_id| *run_id != own.run_id);
     if let Some(switch) = was_primary.filter(is_other) {
         return OwnWrites {
@@ -78,6 +79,30 @@ pub fn own_writes(group: &Group, address: Address, own: &Facts, primary: Option<
             None => "it has no history in common with the primary",
         }),
         switch: left.map(|switch| switch.revision),
+    }
+}
+
+/// The writes that a replica received from a former primary, and the present one lacks: the switch that left them behind, and their
+/// size in the replication stream. `None` if there are none, or if INFO does not show them.
+pub fn surplus_of_replica(group: &Group, own: &Facts, primary: &Facts) -> Option<(Option<Revision>, u64)> {
+    let (end, present) = own.position().zip(primary.position())?;
+    if own.keys == 0 || end.replid == present.replid {
+        return None;
+    }
+    let mut timelines = Timelines::of(group, [own, primary]);
+    let forks = group
+        .switches
+        .iter()
+        .filter_map(|switch| Some((switch.revision, switch.fork.as_ref()?)));
+    let left = forks.rev().find(|(_, fork)| fork.replid == end.replid);
+    if let Some((_, fork)) = left {
+        timelines.add(present.replid.clone(), fork.position());
+    }
+    match timelines.compare(&end, &present) {
+        Relation::Related { own: bytes, .. } if !is_only_pings(bytes, 0) => {
+            Some((left.map(|(switch, _)| switch), bytes))
+        }
+        _ => None,
     }
 }
 
@@ -157,6 +182,24 @@ mod tests {
         let second = primary("second", Some("first"), 200);
         let switches = vec![switched(5, Some(("first", 200)))];
         assert_eq!(own(switches, &stray, &second), (Ok(("first".to_owned(), 200)), Some(5)));
+    }
+
+    #[test]
+    fn a_replica_has_alone_what_it_received_behind_the_fork() {
+        let surplus = |switches, replid, offset| {
+            let mut replica = primary(replid, None, 0);
+            (replica.role, replica.replica_offset) = (Role::Replica, offset);
+            let mut second = primary("second", Some("first"), 101);
+            second.primary_offset = 500;
+            surplus_of_replica(&Group { switches, ..group() }, &replica, &second)
+        };
+        let switch = || vec![switched(5, Some(("first", 101)))];
+        assert_eq!(surplus(switch(), "first", 150), Some((Some(5), 50)));
+        assert_eq!(surplus(vec![], "first", 150), Some((None, 50)));
+        assert_eq!(surplus(switch(), "first", 100), None, "the primary has it all");
+        assert_eq!(surplus(switch(), "first", 114), None, "one PING");
+        assert_eq!(surplus(switch(), "second", 600), None, "its INFO is newer");
+        assert_eq!(surplus(switch(), "unknown", 150), None);
     }
 
     #[test]

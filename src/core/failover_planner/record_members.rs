@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::candidates::selection::PRIORITY_DEFAULT;
-use crate::core::failover_planner::data::{deleted_keys, freshness, marks, waiting};
+use crate::core::failover_planner::data::{deleted_keys, estimate, freshness, marks, recent_key_counts, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{
-    copied_other_data, group_lineage, has_id_of_its_own, is_source_of, related, same_replid,
+    copied_other_data, has_id_of_its_own, is_source_of, related, same_replid,
 };
 use crate::core::failover_planner::safety::old_snapshot;
 use crate::core::failover_planner::safety::promoted_abroad::is_promoted_abroad;
@@ -291,7 +291,7 @@ pub(in crate::core) fn in_sync(group: &Group, facts: &Facts) -> bool {
     if !copies {
         return false;
     }
-    match (group_lineage(group), &facts.lineage) {
+    match (group.primary_lineage(), &facts.lineage) {
         (Some(ours), Some(its)) => ours.related(its),
         // Redis before 4 has no replication ids: the address decides.
         _ => facts.primary == Some(group.primary),
@@ -315,8 +315,11 @@ pub(super) fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member
     let is_first_copy = facts.primary_link_down_ms.is_none();
     let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
     let copied_nothing = has_copied_nothing && facts.replica_offset <= Facts::NO_OFFSET;
-    let has_data = member.non_empty && facts.keys > 0;
-    let follows_group = facts.role == Role::Replica && facts.primary.is_some_and(ours);
+    // The key count of a queue passes through zero.
+    let is_own_file = facts.aof == Aof::InUse && estimate::resembles(facts, &recent_key_counts(builder));
+    let has_data = member.non_empty && facts.keys > 0 || is_own_file;
+    // Its configuration may name the primary by a host name that the nodes do not know.
+    let follows_group = facts.role == Role::Replica && facts.primary.is_none_or(ours);
     // A static configuration makes it a master at each start.
     let forgot_its_role = facts.role == Role::Primary && facts.aof == Aof::InUse;
     restarted
@@ -345,7 +348,7 @@ fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -
 /// Whether the data still descends from what it was when the member was in sync.
 fn data_descends(group: &Group, member: &Member, facts: &Facts) -> bool {
     let lineage = facts.lineage.as_ref();
-    let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group_lineage(group));
+    let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group.primary_lineage());
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
     let no_lineage = lineage.is_none() || has_id_of_its_own(member, facts);
     kept || (no_lineage && same_process) || defects::is_on(Mutation::SyncedForEver)

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::failover_planner::memory::OrderMemory;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{group_lineage, same_replid, was_primary};
+use crate::core::failover_planner::safety::identity::{same_replid, was_primary};
 use crate::core::failover_planner::safety::sync_source::would_lose_foreign_data;
 use crate::core::failover_planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
 use crate::core::failover_planner::{Order, Scene, keepers, same_process};
@@ -109,7 +109,7 @@ fn deviation(scene: &Scene<'_>, address: Address, facts: &Facts) -> Option<Devia
     // A replica in sync through an unknown address follows the same primary under another address. A chain through a
     // replica of this group is repaired, as by Sentinel, and so is one through an instance of another group. Only the
     // newer replication id counts: replicas of a forgotten former primary still have the older one.
-    let by_another_way = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group_lineage(group));
+    let by_another_way = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
     let known = group.members.contains_key(&followed) || scene.elsewhere.address(group.id, followed).is_some();
     (known || !by_another_way).then_some(Deviation::WrongPrimary)
 }

@@ -362,6 +362,22 @@ impl Group {
         self.members.contains_key(&address) || self.other_addresses.contains_key(&address)
     }
 
+    /// The switches that replaced this member, the oldest first. A member with a host name may have had another address then.
+    pub fn switches_from(&self, member: Address) -> impl DoubleEndedIterator<Item = &Switch> {
+        self.switches
+            .iter()
+            .filter(move |switch| self.replaced_by(switch) == member)
+    }
+
+    /// The present address of the member that a switch replaced.
+    pub fn replaced_by(&self, switch: &Switch) -> Address {
+        let named = switch
+            .from_host
+            .as_ref()
+            .and_then(|host| self.member_named(host, switch.from.port));
+        named.unwrap_or(switch.from)
+    }
+
     /// Whether a member has an address on one of these hosts.
     pub fn is_on(&self, member: Address, is_meant: impl Fn(IpAddr) -> bool) -> bool {
         let others = self.other_addresses.iter().filter(|(_, its)| **its == member);

@@ -75,7 +75,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -
             }
             None => match coordinate(operator, nodes, &[&words[..], &["COORDINATED"], &to].concat()).await? {
                 Some(why) => why,
-                None => return wait(&group, nodes).await,
+                None => return wait(&group, target, nodes).await,
             },
         };
         nodes.say(&format!(
@@ -95,7 +95,7 @@ pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -
             &[]
         };
         order(operator, nodes, &[&words[..], old, &to].concat()).await?;
-        wait(&group, nodes).await
+        wait(&group, target, nodes).await
     })
 }
 
@@ -104,7 +104,10 @@ impl FailoverOptions {
     fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, Refused> {
         let Some(to) = &self.to else { return Ok(None) };
         match group.instances.iter().find(|row| is_at(row, to)) {
-            Some(row) if row.is_primary => Err(Refused(format!("{to} is the primary of {} already", group.name))),
+            // A recorded primary that has become a replica may be promoted again. The nodes check that.
+            Some(row) if row.is_primary && !self.allow_old_data => {
+                Err(Refused(format!("{to} is the primary of {} already", group.name)))
+            }
             Some(row) => Ok(Some(row)),
             None => {
                 let replicas = group.instances.iter().filter(|row| !row.is_primary);
@@ -223,7 +226,7 @@ fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
 }
 
 /// Waits until the group has another primary; returns the exit code.
-async fn wait(group: &GroupStatus, nodes: &Nodes) -> anyhow::Result<u8> {
+async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Nodes) -> anyhow::Result<u8> {
     let clock = Clock::start();
     let since = clock.now();
     let mut is_open = false;
@@ -234,7 +237,8 @@ async fn wait(group: &GroupStatus, nodes: &Nodes) -> anyhow::Result<u8> {
         if let Ok(Ok(reply)) = nodes.ask(&["SENTINEL", "MASTER", &group.name]).await {
             let master = Fields::of(&reply)?;
             let now = master.address().map(|address| address.to_string()).unwrap_or_default();
-            if now != group.condition.primary {
+            let is_master = master.get("role-reported").is_some_and(|role| role == "master");
+            if now != group.condition.primary || is_master && target.is_some_and(|row| row.is_primary) {
                 say(&format!(
                     "{now} is the primary of {}, after {}.\n",
                     group.name,

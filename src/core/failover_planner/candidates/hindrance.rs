@@ -3,9 +3,12 @@
 
 use std::fmt;
 
-use crate::core::failover_planner::data::estimate::{HEADROOM_PART, ORDINARY_PART};
+use crate::core::failover_planner::data::estimate::ORDINARY_PART;
 use crate::core::model::{Facts, MemorySizes};
 use crate::core::text::{count, data_size};
+
+/// Less than this part of `maxmemory` is soon written.
+const HEADROOM_PART: u64 = 16;
 
 /// Why a replica would refuse writes, or drop keys, as the primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::core::failover_planner::candidates::leading;
 use crate::core::failover_planner::candidates::selection::PRIORITY_DEFAULT;
 use crate::core::failover_planner::candidates::unfit::Unfit;
+use crate::core::failover_planner::data::missing_keys::missing;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::model::{Address, FailoverRegion, Member};
 
@@ -59,7 +59,7 @@ fn has_another_at_home(builder: &PlanBuilder<'_>, home: &str) -> bool {
     let may_lead = |address: Address, member: &Member| {
         let has_priority = member.priority.unwrap_or(PRIORITY_DEFAULT) > 0;
         let facts = builder.facts(address);
-        let lacks_keys = || facts.is_some_and(|(facts, _)| leading::missing(builder, address, &facts).is_some());
+        let lacks_keys = || facts.is_some_and(|(facts, _)| missing(builder, address, &facts).is_some());
         member.quarantine.is_none() && member.has_copy() && has_priority && !lacks_keys()
     };
     let mut replicas = builder.group.replicas();

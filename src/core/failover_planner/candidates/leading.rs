@@ -13,7 +13,7 @@ use crate::core::failover_planner::candidates::hindrance::{hindrance, too_little
 use crate::core::failover_planner::candidates::release::left_behind;
 use crate::core::failover_planner::candidates::selection::Purpose;
 use crate::core::failover_planner::candidates::unfit::Unfit;
-use crate::core::failover_planner::data::missing_keys::{MissingKeys, missing_keys};
+use crate::core::failover_planner::data::missing_keys::{MissingKeys, missing};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::model::{Address, Facts, KeyCount};
 
@@ -68,11 +68,6 @@ pub fn fault_beside(replica: &Facts, primary: &Facts) -> Option<Unfit> {
     missing
         .map(Unfit::MissingKeys)
         .or_else(|| hindered().map(Unfit::Hindered))
-}
-
-/// What a replica lacks of the keys of its group.
-pub(super) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<MissingKeys> {
-    missing_keys(builder.group, builder.scene.sightings, address, facts)
 }
 
 /// A copy in another region that follows the present primary, and could not follow this replica. The present primary may be about to

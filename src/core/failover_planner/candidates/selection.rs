@@ -15,7 +15,7 @@ use crate::core::failover_planner::candidates::{home, leading};
 use crate::core::failover_planner::data::{self, Grade, Replica};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::record_members::in_sync;
-use crate::core::failover_planner::safety::identity::{claimed_elsewhere, evidence, group_lineage, related};
+use crate::core::failover_planner::safety::identity::{claimed_elsewhere, evidence, related};
 use crate::core::failover_planner::{Memory, Scene, same_process};
 use crate::core::model::{Address, Age, Facts, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
 
@@ -285,7 +285,7 @@ fn rank(
     grade: Grade,
 ) -> Rank {
     let scene = builder.scene;
-    let lineage = group_lineage(scene.group);
+    let lineage = scene.group.primary_lineage();
     let offset = if defects::is_on(Mutation::OffsetIgnored) {
         0
     } else {
@@ -404,7 +404,7 @@ fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<F
     if let Some(why) = claimed_elsewhere(builder.group, builder.scene.elsewhere, address, &facts) {
         return Err(Unfit::Quarantined(why));
     }
-    if same_process::is_primary_itself(builder.group, &facts.run_id) {
+    if address != builder.group.primary && same_process::is_primary_itself(builder.group, &facts.run_id) {
         return Err(Unfit::IsPrimary);
     }
     if facts.loading { Err(Unfit::Loading) } else { Ok(facts) }

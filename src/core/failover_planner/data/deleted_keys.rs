@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::core::failover_planner::data::estimate::MOMENT_MS;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{group_lineage, related, same_replid};
+use crate::core::failover_planner::safety::identity::{related, same_replid};
 use crate::core::model::{Address, Facts, Member, Role};
 
 /// Whether the replica is empty because clients deleted the keys, not because it lost them.
@@ -47,7 +47,7 @@ fn another_replica_has_newer_keys(builder: &PlanBuilder<'_>, facts: &Facts) -> b
 /// them.
 fn had_keys_of_stream(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
     let its = facts.lineage.as_ref();
-    let same_stream = same_replid(its, group_lineage(builder.group)) && same_replid(its, member.lineage.as_ref());
+    let same_stream = same_replid(its, builder.group.primary_lineage()) && same_replid(its, member.lineage.as_ref());
     member.synced && member.non_empty && same_stream && member.run_id.as_ref() == Some(&facts.run_id)
 }
 

@@ -3,6 +3,7 @@
 //! Guesses are for when Redis shows no ancestry: after loading an append-only file, and before Redis 7. They rank candidates, warn,
 //! and protect data from being overwritten.
 
+use crate::core::failover_planner::data::missing_keys::KEY_BYTES;
 use crate::core::model::{Age, Facts, GroupConfig, KeyCount, Loaded};
 
 /// Data is stale if it lacks the writes of this many times down-after (Sentinel's rule)...
@@ -25,8 +26,8 @@ const FAR_FEWER: u64 = 2;
 pub(in crate::core::failover_planner) const ORDINARY_PART: u64 = 4;
 /// One in this many keys is not worth a warning.
 const NEGLIGIBLE_PART: u64 = 100;
-/// Less than this part of `maxmemory` is soon written.
-pub(in crate::core::failover_planner) const HEADROOM_PART: u64 = 16;
+/// Smaller key counts cannot be compared by their ratio: a queue that was seen empty may have a few jobs a moment later.
+const FEW_KEYS: u64 = 10;
 
 /// For how long the link of a replica may have been down before its primary was.
 pub(super) fn cut_off_limit_ms(config: &GroupConfig) -> Age {
@@ -52,25 +53,83 @@ pub(super) fn tolerated_gap(primary: KeyCount) -> u64 {
     primary.volatile_keys / ORDINARY_PART + primary.keys / NEGLIGIBLE_PART
 }
 
-/// Whether a restarted primary has lost keys that a replica still has. Keys that expire count only if the primary may have started
-/// empty: a replica keeps them until its primary deletes them.
-pub(in crate::core::failover_planner) fn has_lost_keys(primary: &Facts, replica: &Facts, may_be_new: bool) -> bool {
-    let lacks_lasting = lasting(primary) * ORDINARY_PART < lasting(replica) * (ORDINARY_PART - 1);
-    lacks_lasting || may_be_new && is_far_fewer(primary.keys, replica.keys)
+/// Whether a restarted instance has lost keys that another one still has, by more than the group's key count has swung `lately`. Keys that
+/// expire count only if the instance may have started empty: a replica keeps them until its primary deletes them.
+pub(in crate::core::failover_planner) fn has_lost_keys(
+    restarted: &Facts,
+    other: &Facts,
+    lately: &[KeyCount],
+    may_be_new: bool,
+) -> bool {
+    let expected = fewest_lasting(lately).map_or(lasting(other), |fewest| fewest.min(lasting(other)));
+    let lacks_lasting = lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
+    lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
 /// Whether a file without a history may hold the data of a group that had these key counts lately.
-pub(in crate::core::failover_planner) fn resembles(facts: &Facts, known: &[KeyCount]) -> bool {
-    let fewest = known
+pub(in crate::core::failover_planner) fn resembles(facts: &Facts, lately: &[KeyCount]) -> bool {
+    let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
+    !is_too_small && !has_far_more(facts, lately)
+}
+
+/// Whether an instance has far more keys than a group can have had lately. A count that swings may have peaked between two samples, by
+/// as many keys as the replication stream had room for.
+pub(in crate::core::failover_planner) fn has_far_more(facts: &Facts, lately: &[KeyCount]) -> bool {
+    let range = |of: fn(&KeyCount) -> u64| lately.iter().map(of).min().zip(lately.iter().map(of).max());
+    let Some(((fewest, most), (first, last))) = range(|count| count.keys).zip(range(|count| count.offset)) else {
+        return false;
+    };
+    let may_swing = most <= FEW_KEYS || is_far_fewer(fewest, most);
+    let unseen = if may_swing { (last - first) / KEY_BYTES } else { 0 };
+    is_far_fewer(most.max(FEW_KEYS).saturating_add(unseen), facts.keys)
+}
+
+fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
+    counts
         .iter()
         .map(|count| count.keys.saturating_sub(count.volatile_keys))
-        .min();
-    let most = known.iter().map(|count| count.keys).max().filter(|most| *most > 0);
-    let is_too_small = fewest.is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
-    !is_too_small && most.is_none_or(|most| !is_far_fewer(most, facts.keys))
+        .min()
 }
 
 /// Keys that do not expire.
 pub(in crate::core::failover_planner) fn lasting(facts: &Facts) -> u64 {
     facts.keys.saturating_sub(facts.volatile_keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::model::Role;
+    use crate::core::model::testing::facts;
+
+    fn with_keys(keys: u64) -> Facts {
+        Facts {
+            keys,
+            ..facts("a", Role::Primary)
+        }
+    }
+
+    /// Key counts, 6,000 bytes of the stream apart.
+    fn counts(keys: [u64; 3]) -> Vec<KeyCount> {
+        let count = |(place, keys): (u64, u64)| KeyCount {
+            offset: place * 6_000,
+            ..KeyCount::shown(&with_keys(keys))
+        };
+        (1..).zip(keys).map(count).collect()
+    }
+
+    #[test]
+    fn a_queue_may_have_peaked_between_two_samples_and_a_steady_data_set_has_not() {
+        assert!(has_far_more(&with_keys(500), &counts([100, 100, 100])));
+        assert!(!has_far_more(&with_keys(500), &counts([100, 0, 20])));
+        assert!(!has_far_more(&with_keys(500), &counts([0, 0, 0])));
+        assert!(has_far_more(&with_keys(5_000), &counts([0, 0, 0])));
+    }
+
+    #[test]
+    fn a_drained_queue_has_lost_no_keys() {
+        let has_lost = |lately| has_lost_keys(&with_keys(0), &with_keys(400), &counts(lately), false);
+        assert!(has_lost([400, 400, 400]));
+        assert!(!has_lost([400, 0, 400]));
+    }
 }

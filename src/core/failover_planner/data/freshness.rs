@@ -4,7 +4,7 @@
 use crate::core::failover_planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS};
 use crate::core::failover_planner::data::marks::absent_since;
 use crate::core::failover_planner::data::missing_keys::is_only_pings;
-use crate::core::failover_planner::data::{Grade, Replica, waiting};
+use crate::core::failover_planner::data::{Grade, Replica, recent_key_counts, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::same_replid;
 use crate::core::failover_planner::{Purpose, Unfit};
@@ -79,7 +79,7 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade 
     let in_sync_at = seen.and_then(|seen| seen.in_sync_at);
     let synced_ms = in_sync_at.map(|at| builder.now.since(at));
     let watched_ms = seen.map_or(0, |seen| builder.now.since(seen.watched_since));
-    let replaced = group.switches.iter().rfind(|switch| switch.from == replica.address);
+    let replaced = group.switches_from(replica.address).next_back();
     let replaced_ms = replaced.map_or(Age::MAX, |switch| builder.scene.times.log.0.saturating_sub(switch.at.0));
     // The file of an instance that persists nothing is as old as its last full sync. The wait decides whether better data exists.
     let is_old_file = !waiting::is_ephemeral(builder, replica.address)
@@ -88,8 +88,8 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade 
         return Grade::Stale;
     }
     let has_every_write = replica.facts.aof == Aof::InUse && synced_ms.is_some_and(|ms| ms < replaced_ms);
-    let primary = builder.facts(group.primary);
-    let is_short = primary.is_some_and(|(primary, _)| estimate::has_lost_keys(replica.facts, &primary, false));
+    let (primary, lately) = (builder.facts(group.primary), recent_key_counts(builder));
+    let is_short = primary.is_some_and(|(primary, _)| estimate::has_lost_keys(replica.facts, &primary, &lately, false));
     if has_every_write && !is_short {
         recent
     } else {
@@ -197,6 +197,11 @@ pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
         }
         _ => 0,
     };
+    // A primary that is judged down for loading too long has served nothing since its start.
+    let loading = builder.facts(builder.group.primary).filter(|(facts, _)| facts.loading);
+    let seen_ms = loading.map_or(seen_ms, |(facts, at)| {
+        seen_ms.max(facts.uptime_s * 1_000 + builder.now.since(at))
+    });
     // A primary that came back as a replica replies, but does not serve: its replicas report since when.
     let demoted = builder
         .facts(builder.group.primary)

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::core::failover_planner::data::estimate::{self, TOGETHER_MS};
+use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::model::{Address, Age, Facts, Group, KeyCount, Sighting};
 use crate::core::text::count;
 
 /// The shortest part of a command in the stream that writes one key: `$1 k $0` of an MSET.
-const KEY_BYTES: u64 = 12;
+pub(super) const KEY_BYTES: u64 = 12;
 /// A PING, and how often a primary sends one by default. No command that deletes all keys is a multiple of it.
 const PING_BYTES: u64 = 14;
 const PING_EVERY_MS: Age = 10_000;
@@ -77,6 +78,15 @@ pub fn missing_keys(
     }
 }
 
+/// [`missing_keys`] by what the planner sees.
+pub(in crate::core::failover_planner) fn missing(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    facts: &Facts,
+) -> Option<MissingKeys> {
+    missing_keys(builder.group, builder.scene.sightings, address, facts)
+}
+
 /// Compares the counts of a replica, `own` and then `now`, with those of its primary.
 fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<MissingKeys> {
     let as_of = |wanted: &KeyCount| {
@@ -99,7 +109,7 @@ fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<Missi
 }
 
 /// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.
-pub(super) fn is_only_pings(bytes: u64, ms: Age) -> bool {
+pub(in crate::core::failover_planner) fn is_only_pings(bytes: u64, ms: Age) -> bool {
     bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + TOGETHER_MS) / PING_EVERY_MS
 }
 

@@ -25,7 +25,7 @@ use crate::core::failover_planner::record_members::restarted_with_its_data;
 use crate::core::failover_planner::safety::identity::{copied_other_data, related, same_replid};
 use crate::core::failover_planner::safety::old_snapshot;
 use crate::core::failover_planner::{Purpose, Unfit};
-use crate::core::model::{Address, Facts, Lineage, Member};
+use crate::core::model::{Address, Facts, KeyCount, Lineage, Member};
 
 /// A member with its newest INFO.
 #[derive(Clone, Copy)]
@@ -59,7 +59,10 @@ pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replic
     match purpose {
         Purpose::Returned { .. } if !old_snapshot::has_more(builder, replica) => return Err(Unfit::NothingMore),
         Purpose::Emptied { .. } if freshness::is_leftover(builder, replica) => return Err(Unfit::Leftover),
-        Purpose::Emptied { .. } if !still_has_data(builder, replica) => check_copy(builder, purpose, replica)?,
+        Purpose::Emptied { .. } if !still_has_data(builder, replica) => {
+            check_copy(builder, purpose, replica)?;
+            (replica.facts.keys > 0).then_some(()).ok_or(Unfit::Empty)?;
+        }
         Purpose::Returned { .. } | Purpose::Emptied { .. } => {}
         _ => {
             let Some((grade, why)) = objection(builder, purpose, replica) else {
@@ -74,12 +77,12 @@ pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replic
             };
         }
     }
-    Ok(missing(builder, replica).map_or(Grade::Current, |_| Grade::Incomplete))
+    Ok(missing_keys::missing(builder, replica.address, replica.facts).map_or(Grade::Current, |_| Grade::Incomplete))
 }
 
 /// The worst objection to the data of a member.
 fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
-    let missing = missing(builder, replica).map(|missing| {
+    let missing = missing_keys::missing(builder, replica.address, replica.facts).map(|missing| {
         let is_most = estimate::is_far_fewer(missing.has, missing.of);
         let grade = if is_most { Grade::Empty } else { Grade::Incomplete };
         (grade, Unfit::MissingKeys(missing))
@@ -137,9 +140,11 @@ fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
     waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
 }
 
-/// The keys of the group that a member lacks.
-pub(super) fn missing(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Option<missing_keys::MissingKeys> {
-    missing_keys::missing_keys(builder.group, builder.scene.sightings, replica.address, replica.facts)
+/// How many keys the members had lately in the stream of the recorded primary.
+pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
+    let (seen, stream) = (builder.scene.sightings.values(), builder.group.primary_lineage());
+    let counts = seen.filter_map(|seen| Some(seen.written.key_counts(&stream?.replid)));
+    counts.flatten().copied().collect()
 }
 
 /// Whether the replica has all data of a primary that has written nothing since the copy.

@@ -33,6 +33,11 @@ pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grad
         if is_on_disk || others().any(has_more) {
             return Err(why);
         }
+        // Older keys on the disk of a replica that left earlier are still more than none.
+        let has_file = |(address, member): &(&Address, &Member)| {
+            member.synced && member.non_empty && !builder.takes_orders(**address) && !is_ephemeral(builder, **address)
+        };
+        awaited.extend(others().filter(has_file).map(|(address, _)| *address));
     }
     let Some(on) = awaited.first().copied() else {
         return Ok(());

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::moves::{Holder, relocation};
 use super::{CALM_MS, Pace, UNSETTLED_MS, fresh_lookup, request_lookup};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{group_lineage, same_replid};
+use crate::core::failover_planner::safety::identity::same_replid;
 use crate::core::model::{Address, Facts, Group, NamedReplica, Role};
 use crate::core::state::Command;
 
@@ -72,6 +72,6 @@ fn is_our_replica(group: &Group, facts: &Facts) -> bool {
     let source = group
         .with_names_found(facts)
         .map_or(facts.primary, |named| named.primary);
-    let is_in_sync = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group_lineage(group));
+    let is_in_sync = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
     facts.role == Role::Replica && (source == Some(group.primary) || is_in_sync)
 }

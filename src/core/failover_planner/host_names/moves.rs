@@ -119,8 +119,11 @@ fn destination<'a>(
     let named = builder.group.with_names_found(&there.1);
     let facts = named.as_ref().unwrap_or(&there.1);
     let is_same_process = member.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_drawn();
-    let is_ours = !is_of_another_group(builder, member, facts)
-        && stranger::why_no_orders(builder.scene, address, member, facts).is_none();
+    // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
+    let is_suspect = address == builder.group.primary
+        && (stranger::why_no_orders(builder.scene, address, member, facts).is_some()
+            || stranger::is_unrelated_primary(builder.scene, member, facts));
+    let is_ours = !is_suspect && !is_of_another_group(builder, member, facts);
     (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
 }
 

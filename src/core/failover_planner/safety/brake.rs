@@ -55,7 +55,7 @@ fn is_false_alarm(group: &Group, switch: &Switch) -> bool {
         return false;
     };
     let mut later = group.switches.iter().filter(|later| later.revision > switch.revision);
-    let member = group.members.get(&switch.from);
+    let member = group.members.get(&group.replaced_by(switch));
     member.is_some_and(|member| member.run_id.as_ref() == Some(replaced) && member.old.is_none())
         || later.any(|later| later.from_run_id.as_ref() == Some(replaced))
 }

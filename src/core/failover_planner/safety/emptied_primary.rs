@@ -10,7 +10,7 @@ use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity;
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Memory, maintenance, record_members};
-use crate::core::model::{Address, Age, Facts, FailoverKind, Group, Instant, Role};
+use crate::core::model::{Address, Age, Aof, Facts, FailoverKind, Group, Instant, Role};
 
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: Age = 500;
@@ -26,7 +26,8 @@ pub(in crate::core::failover_planner) fn is_emptied(group: &Group, facts: &Facts
     let restarted = member.was_restarted(facts) || !facts.run_id.is_drawn();
     let lineage_kept = identity::related(member.lineage.as_ref(), facts.lineage.as_ref());
     let empty = facts.keys == 0 && !facts.loading && facts.role == Role::Primary;
-    restarted && member.non_empty && empty && !lineage_kept
+    // An append-only file has no lineage. Its keys may have expired or been deleted since: `old_snapshot` estimates that.
+    restarted && member.non_empty && empty && !lineage_kept && facts.aof != Aof::InUse
 }
 
 /// What to do about an emptied primary.

@@ -304,7 +304,7 @@ fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, 
 /// Whether the data descends from that of the group, or from the recorded data of this member.
 fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) -> bool {
     let own = member.lineage.as_ref().filter(|_| member.synced);
-    related(facts.lineage.as_ref(), group_lineage(group)) || related(facts.lineage.as_ref(), own)
+    related(facts.lineage.as_ref(), group.primary_lineage()) || related(facts.lineage.as_ref(), own)
 }
 
 /// The other group whose data the instance has, if a group has recorded that data.
@@ -361,12 +361,7 @@ pub(in crate::core::failover_planner) fn is_source_of(
 
 /// Whether the address was the primary of this group, as far as the remembered switches show.
 pub(in crate::core::failover_planner) fn was_primary(group: &Group, address: Address) -> bool {
-    address == group.primary || group.switches.iter().any(|switch| switch.from == address)
-}
-
-/// The replication ids of the group's data.
-pub(in crate::core::failover_planner) fn group_lineage(group: &Group) -> Option<&Lineage> {
-    group.primary_lineage()
+    address == group.primary || group.switches_from(address).next().is_some()
 }
 
 /// Whether both are known and have the same first replication id now.
@@ -391,7 +386,10 @@ pub(in crate::core::failover_planner) fn copied_other_data(
     if member.is_some_and(|member| has_id_of_its_own(member, facts)) {
         return false;
     }
-    let known = [member.and_then(|member| member.lineage.as_ref()), group_lineage(group)];
+    let known = [
+        member.and_then(|member| member.lineage.as_ref()),
+        group.primary_lineage(),
+    ];
     let its = facts.lineage.as_ref();
     let is_primary = member.is_some() && member == group.primary_member();
     let kept = known.into_iter().any(|known| related(its, known)) || is_primary && is_copy_of_replica(group, its);

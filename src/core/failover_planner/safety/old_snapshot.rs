@@ -8,11 +8,11 @@
 
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::candidates::selection::{Purpose, select};
-use crate::core::failover_planner::data::estimate::{self, lasting};
-use crate::core::failover_planner::data::{Replica, freshness, still_has_data, waiting};
+use crate::core::failover_planner::data::estimate::{self, MOMENT_MS, lasting};
+use crate::core::failover_planner::data::{Replica, freshness, recent_key_counts, still_has_data, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::emptied_primary::is_emptied;
-use crate::core::failover_planner::safety::identity::{group_lineage, same_replid};
+use crate::core::failover_planner::safety::identity::same_replid;
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Memory, Scene};
 use crate::core::model::{Address, Age, Facts, FailoverKind, Instant, Lineage, Loaded, Member, Role, RunId};
@@ -211,8 +211,10 @@ pub(in crate::core::failover_planner) fn has_more(builder: &PlanBuilder<'_>, riv
     if !member.synced || copies_it || replica.keys == 0 || replica.loading || follows_promoted(builder, replica) {
         return false;
     }
-    // Clients write to the primary meanwhile: it stays if they have written more than they would get back.
-    if replica.keys < primary.keys.saturating_sub(loaded_keys(&primary, returned)) {
+    // Clients write to the primary meanwhile: it stays if they have had the time to write more than they would get back.
+    let written_keys = primary.keys.saturating_sub(loaded_keys(&primary, returned));
+    let served_ms = builder.now.since(returned.at).max(primary.uptime_s * 1_000);
+    if replica.keys < written_keys && served_ms > MOMENT_MS {
         return false;
     }
     // A primary that serves is not replaced by stale data.
@@ -232,9 +234,11 @@ pub(in crate::core::failover_planner) fn has_more(builder: &PlanBuilder<'_>, riv
     // It keeps its data until it has received a new copy.
     let same_process = member.run_id.as_ref() == Some(&replica.run_id);
     let was_in_sync = member.old.is_none() && same_process;
-    let same_data = same_replid(replica.lineage.as_ref(), group_lineage(builder.group));
+    let same_data = same_replid(replica.lineage.as_ref(), builder.group.primary_lineage());
     let may_be_new = returned.beginning == Beginning::MaybeEmpty;
-    (was_in_sync || may_be_new) && same_data && estimate::has_lost_keys(&primary, replica, may_be_new)
+    (was_in_sync || may_be_new)
+        && same_data
+        && estimate::has_lost_keys(&primary, replica, &recent_key_counts(builder), may_be_new)
 }
 
 /// Whether a replica was promoted by hand while the primary was away, and has all that the primary has, and keys that were written
@@ -283,7 +287,7 @@ fn position(builder: &PlanBuilder<'_>, primary: Option<&Lineage>, replica: &Fact
     let (Some(before), Some(its)) = (primary, &replica.lineage) else {
         return 0;
     };
-    let is_newest = same_replid(replica.lineage.as_ref(), group_lineage(builder.group));
+    let is_newest = same_replid(replica.lineage.as_ref(), builder.group.primary_lineage());
     if is_newest || Some(&its.replid) == before.replid2.as_ref() {
         replica.data_offset()
     } else if its.replid2.is_some() && its.replid2 == before.replid2 && its.replid != before.replid {

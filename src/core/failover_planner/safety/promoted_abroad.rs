@@ -3,7 +3,6 @@
 
 use crate::core::failover_planner::Elsewhere;
 use crate::core::failover_planner::data::estimate::LONG_AGO_MS;
-use crate::core::failover_planner::safety::identity::group_lineage;
 use crate::core::model::{Address, Facts, Group, Lineage, Member, OldCopy, Role, Timestamp};
 
 /// Whether this master was promoted in another region than that of the primary, and not as the candidate of a failover of this
@@ -26,7 +25,7 @@ pub fn is_promoted_abroad(
 /// Whether the primary has gone on with the history of this master: it is a former primary, also if the record is from a backup in which it
 /// was a replica.
 fn was_replaced(group: &Group, facts: &Facts) -> bool {
-    let left = group_lineage(group).and_then(|lineage| lineage.replid2.as_ref());
+    let left = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
     left.is_some() && left == facts.lineage.as_ref().map(|lineage| &lineage.replid)
 }
 
@@ -50,7 +49,7 @@ fn has_left(group: &Group, member: &Member, facts: &Facts) -> bool {
     let is_left = |lineage: &Lineage| Some(&lineage.replid) == left;
     // Until now it was a replica with this id, whatever has become of its primary.
     let had_it = member.synced && member.lineage.as_ref().is_some_and(is_left);
-    let left_primary = group_lineage(group).is_some_and(is_left) && is_promoted(&member);
+    let left_primary = group.primary_lineage().is_some_and(is_left) && is_promoted(&member);
     member.run_id.as_ref() == Some(&facts.run_id) && (had_it || left_primary)
 }
 

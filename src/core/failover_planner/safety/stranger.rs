@@ -9,12 +9,12 @@
 //! the group is from a backup                 not judged until its primary has been seen: the record is old
 //! a master, never seen as a replica here     a stranger, also without keys
 //! keys from another history                  a stranger
-//! the former primary, back soon              one of ours, whatever it has
+//! the former primary, back soon              one of ours, unless it loaded far more keys than it had
 //! keys that were written to it alone         a stranger
 //! keys from a file without a history         one of ours if a member had about as many lately
 //! ```
 //!
-//! Data of a primary is not judged here: its replicas copy it whatever the nodes do.
+//! Data of a primary is judged only when its name moves. At its own address, its replicas copy it whatever the nodes do.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -26,7 +26,8 @@ use crate::core::failover_planner::safety::identity::{
     evidence, has_id_of_its_own, same_replid, was_primary, with_advice,
 };
 use crate::core::model::{
-    Address, Facts, Group, KeyCount, Loaded, Member, OldCopy, Quarantine, QuarantineKind, Role, Sighting, Timestamp,
+    Address, Facts, Group, KeyCount, Lineage, Loaded, Member, OldCopy, Quarantine, QuarantineKind, Role, Sighting,
+    Timestamp,
 };
 
 const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
@@ -116,8 +117,19 @@ fn has_only_written_keys(
     is_new && facts.keys > 0 && facts.loaded_nothing() && !is_followed && !was_primary(group, address)
 }
 
+/// Whether the new process behind the name of the primary is an unrelated server: the answer of the resolver may be outdated.
+pub(in crate::core::failover_planner) fn is_unrelated_primary(
+    scene: &Scene<'_>,
+    member: &Member,
+    facts: &Facts,
+) -> bool {
+    let (group, sightings) = (scene.group, scene.sightings);
+    let has_history = has_its_history(group, sightings, group.primary, member, facts);
+    !group.unproven && !has_history && has_other_keys(group, sightings, scene.times.log, group.primary, member, facts)
+}
+
 /// Whether a master without a replication id of the group has keys that were never the group's.
-pub(in crate::core::failover_planner) fn has_other_keys(
+fn has_other_keys(
     group: &Group,
     sightings: &BTreeMap<Address, Sighting>,
     now: Timestamp,
@@ -151,15 +163,22 @@ pub(in crate::core::failover_planner) fn has_other_keys(
     }
     let counts = key_counts(group, sightings, address);
     if address == group.primary {
-        let most = counts.iter().map(|count| count.keys).max().filter(|most| *most > 0);
-        return most.is_some_and(|most| estimate::is_far_fewer(most, facts.keys));
+        // The counts of its replicas alone say nothing: they may lag.
+        return !own_key_counts(group, sightings, address).is_empty() && estimate::has_far_more(facts, &counts);
     }
+    let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
     if was_just_primary(group, now, address, member, facts) {
-        return false;
+        // Neither do counts from after the switch: the keys may have been deleted since.
+        let has_counts = |stream: &Lineage| {
+            sightings
+                .values()
+                .any(|seen| !seen.written.key_counts(&stream.replid).is_empty())
+        };
+        let is_comparable = !member.synced || member.lineage.as_ref().is_some_and(has_counts);
+        return is_comparable && !began_empty && estimate::has_far_more(facts, &counts);
     }
     // A replica saves its place in the history of its primary: a start as a master shows that as well.
     let is_no_replicas_file = matches!(facts.loaded, Loaded::Snapshot(_));
-    let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
     is_on_record || is_no_replicas_file || began_empty || !estimate::resembles(facts, &counts)
 }
 
@@ -174,11 +193,17 @@ fn key_counts(group: &Group, sightings: &BTreeMap<Address, Sighting>, suspect: A
             .copied()
             .chain(present.map(KeyCount::shown))
     });
-    let recorded = group.members.get(&suspect).filter(|member| member.synced);
-    let former = recorded.and_then(|member| member.lineage.as_ref());
-    let own = former.zip(sightings.get(&suspect));
-    let own = own.map_or(&[][..], |(former, seen)| seen.written.key_counts(&former.replid));
-    of_others.chain(own.iter().copied()).collect()
+    of_others
+        .chain(own_key_counts(group, sightings, suspect).iter().copied())
+        .collect()
+}
+
+fn own_key_counts<'a>(group: &Group, sightings: &'a BTreeMap<Address, Sighting>, address: Address) -> &'a [KeyCount] {
+    let recorded = group.members.get(&address).filter(|member| member.synced);
+    let own = recorded
+        .and_then(|member| member.lineage.as_ref())
+        .zip(sightings.get(&address));
+    own.map_or(&[], |(former, seen)| seen.written.key_counts(&former.replid))
 }
 
 /// The members that have the data of the group.
@@ -190,8 +215,7 @@ fn copies(group: &Group) -> impl Iterator<Item = (&Address, &Member)> {
 /// Whether this may be the former primary, restarted soon after it was replaced, which has not followed since.
 fn was_just_primary(group: &Group, now: Timestamp, address: Address, member: &Member, facts: &Facts) -> bool {
     let started = now.0.saturating_sub(facts.uptime_s * 1_000);
-    let mut switches = group.switches.iter().rev();
-    switches.find(|switch| switch.from == address).is_some_and(|switch| {
+    group.switches_from(address).next_back().is_some_and(|switch| {
         // That mark goes once it has followed the new primary: its clients know that one by then.
         let Some(OldCopy::Since(since)) = member.old else {
             return false;

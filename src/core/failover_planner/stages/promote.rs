@@ -13,7 +13,7 @@ use crate::core::failover_planner::candidates::selection::{Purpose, select};
 use crate::core::failover_planner::memory::{Attempt, OrderMemory};
 use crate::core::failover_planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::core::failover_planner::safety::identity;
-use crate::core::failover_planner::safety::identity::{group_lineage, related};
+use crate::core::failover_planner::safety::identity::related;
 use crate::core::failover_planner::{Action, Order, OrderFault, leader_handover};
 use crate::core::model::{Address, Age, Facts, Failover, FailoverKind, Fault, Instant, Role, Verdict};
 use crate::core::state::{Command, SwitchProof};
@@ -185,7 +185,7 @@ fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &Facts) 
         return false;
     };
     let its = facts.lineage.as_ref();
-    let known = [member.lineage.as_ref(), group_lineage(builder.group)];
+    let known = [member.lineage.as_ref(), builder.group.primary_lineage()];
     let kept = its.is_none() || known.into_iter().any(|known| related(its, known));
     member.non_empty && facts.keys == 0 && !kept
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::core::failover_planner::candidates::release::needs_upgrade;
 use crate::core::failover_planner::plan_builder::{LinkView, OrderView, PlanBuilder};
-use crate::core::failover_planner::safety::identity::{group_lineage, same_replid};
+use crate::core::failover_planner::safety::identity::same_replid;
 use crate::core::failover_planner::safety::old_snapshot;
 use crate::core::failover_planner::safety::sync_source::has_keys_alone;
 use crate::core::failover_planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
@@ -148,7 +148,7 @@ fn follows(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
         Some(primary) => primary == builder.group.primary,
         // It follows a host name, so the replication id decides. Only the newer id of the new primary counts: replicas
         // of the old primary have the older one.
-        None => facts.primary_link_up && same_replid(facts.lineage.as_ref(), group_lineage(builder.group)),
+        None => facts.primary_link_up && same_replid(facts.lineage.as_ref(), builder.group.primary_lineage()),
     }
 }
 

@@ -117,7 +117,7 @@ fn a_primary_with_a_copy_of_its_own_replica_has_the_data_of_the_group() {
     let mut promoted = member("b");
     promoted.lineage = Some(Lineage {
         replid: "promoted".into(),
-        replid2: group_lineage(&group).map(|ours| ours.replid.clone()),
+        replid2: group.primary_lineage().map(|ours| ours.replid.clone()),
     });
     let mut turned = facts("a", Role::Replica);
     turned.lineage = lineage("promoted");

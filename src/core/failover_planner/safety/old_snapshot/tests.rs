@@ -111,7 +111,12 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
     };
     assert!(restarted(Loaded::Snapshot(0), |_, _| {}));
     assert!(
-        !restarted(Loaded::Snapshot(0), |primary, _| primary.keys = 101),
+        restarted(Loaded::Snapshot(0), |primary, _| primary.keys = 101),
+        "the keys of its first seconds"
+    );
+    assert!(
+        !restarted(Loaded::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
+            (101, 6)),
         "more than it would get back"
     );
     let other = |_: &mut Facts, replica: &mut Facts| replica.lineage.as_mut().unwrap().replid = "fresh".into();
