@@ -251,6 +251,8 @@ pub(crate) enum Event {
 pub(crate) enum ProbeAnswer {
     Ping(PingAnswer),
     Info(Arc<Facts>),
+    /// The value of the setting `save`.
+    SavePoints(&'static str),
 }
 
 impl Event {

@@ -4,6 +4,7 @@ mod instances;
 mod network;
 mod nodes;
 mod regions;
+mod restore;
 mod traps;
 
 use cfgserver_core::core::model::NodeId;
@@ -55,6 +56,10 @@ pub(crate) enum Fault {
     PrimaryFlap,
     PrimaryEmptied,
     PrimaryAndLeader,
+    /// The leader dies while a primary restarts with less data.
+    RestartAndLeader,
+    /// All nodes are lost, and new ones start from a backup.
+    Restore,
     AllServersCrash,
     HostDown,
     ServerUp {
@@ -152,6 +157,29 @@ pub(crate) const KINDS: &[(Fault, &str)] = &[
     (Fault::Trap, "fault: trap"),
 ];
 
+/// The kinds that the simulator of workloads draws.
+pub(crate) const WORKLOAD_KINDS: &[(Fault, &str)] = &[
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::PrimaryCrash, "fault: primary crash"),
+    (Fault::ServerCrash, "fault: replica crash"),
+    (Fault::ServerCrash, "fault: replica crash"),
+    (Fault::PrimaryHang, "fault: primary hang"),
+    (Fault::ServerHang, "fault: replica hang"),
+    (Fault::PrimaryFlap, "fault: primary flap"),
+    (Fault::PrimaryEmptied, "fault: primary emptied"),
+    (Fault::PrimaryAndLeader, "fault: primary and leader"),
+    (Fault::RestartAndLeader, "fault: new leader while a primary restarts"),
+    (Fault::AllServersCrash, "fault: all instances crash"),
+    (Fault::ServerFromNodes, "fault: instance cut from nodes"),
+    (Fault::ServerFromServers, "fault: instance cut from instances"),
+    (Fault::HostDown, "fault: host down"),
+    (Fault::Foreign, "fault: foreign instance"),
+    (Fault::Flush, "fault: flushed"),
+    (Fault::SlowLoading, "fault: slow loading"),
+    (Fault::LeaderCrash, "fault: leader crash"),
+    (Fault::Restore, "fault: restore"),
+];
+
 /// What should be reached besides.
 pub(crate) fn moments() -> impl Iterator<Item = &'static str> {
     traps::names()
@@ -163,9 +191,10 @@ impl Simulation {
     pub(crate) fn plan_faults(&mut self) {
         let core = &mut self.core;
         let (from, until) = (core.settings.calm_ms, core.settings.calm_ms + core.settings.chaos_ms);
+        let kinds = core.settings.workloads.map_or(KINDS, |_| WORKLOAD_KINDS);
         for _ in 0..core.settings.faults {
             let at = START + core.chance.within(from, until);
-            let (fault, name) = core.chance.pick(KINDS).clone();
+            let (fault, name) = core.chance.pick(kinds).clone();
             // Marked when drawn: each of them acts.
             core.coverage.mark(name);
             core.push(at, Event::Fault(fault));
@@ -226,6 +255,14 @@ impl Simulation {
                 self.crash_server(primary.unwrap_or(any_server), true);
                 self.crash_node(leader);
             }
+            Fault::RestartAndLeader => {
+                self.crash_node(leader);
+                match self.core.chance.permille(500) {
+                    true => self.empty(primary.unwrap_or(any_server)),
+                    false => self.flap(primary.unwrap_or(any_server)),
+                }
+            }
+            Fault::Restore => self.restore(),
             Fault::AllServersCrash => self.crash_all(group),
             Fault::HostDown => self.host_down(any_server),
             Fault::ServerUp { who, keeps_data } => self.start_server(who, keeps_data),
@@ -265,14 +302,14 @@ impl Simulation {
     pub(crate) fn primary_of(&self, group: usize) -> Option<Index> {
         let state = self.core.log.state();
         let group = state.group_named(crate::world::group_name(group).as_str())?;
-        self.core.server_at(group.primary)
+        self.core.fleet.member(group, group.primary)
     }
 
     fn member_of(&mut self, group: usize) -> Index {
         let own: Vec<Index> = (0..self.core.fleet.servers.len())
             .filter(|who| {
                 self.core.fleet.servers[*who]
-                    .address
+                    .first_address
                     .ip
                     .to_string()
                     .starts_with(&format!("10.0.{group}."))

@@ -1,7 +1,7 @@
 //! The simulator of groups: the real planner, failure detector, state machine and sessions, with a simulated log and network.
 
-use crate::record::Story;
 use crate::runner::{Run, Simulator};
+use crate::settings::Settings;
 use crate::world::Simulation;
 use crate::{panics, reached};
 
@@ -47,11 +47,10 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         "unfit: unseen",
     ],
     long_sweep: 20_000,
-    run,
+    run: |seed, story| run(Simulation::new(seed, Settings::draw, story)),
 };
 
-fn run(seed: u64, story: Story) -> Run {
-    let mut world = Simulation::new(seed, story);
+pub(crate) fn run(mut world: Simulation) -> Run {
     let result = panics::catch(|| {
         while !world.finished {
             world.step()?;

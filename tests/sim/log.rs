@@ -96,6 +96,20 @@ impl Log {
         last.unwrap_or_default()
     }
 
+    /// Continues with the state of a backup, other nodes and no leader.
+    pub(crate) fn start_again(&mut self, state: State, members: Members) {
+        self.tail.clear();
+        (self.members, self.leader, self.led, self.lost_at) = (members, None, false, None);
+        self.entries.push(Committed {
+            term: self.term,
+            origin: None,
+            entry: None,
+            outcome: None,
+            events: Arc::default(),
+            state: Arc::new(state),
+        });
+    }
+
     fn lives(&self, node: NodeId) -> u32 {
         self.lives.get(&node).copied().unwrap_or_default()
     }

@@ -31,6 +31,7 @@ mod redis;
 mod redis_clusters;
 mod runner;
 mod settings;
+mod workloads;
 mod world;
 
 use std::process::ExitCode;
@@ -39,6 +40,7 @@ use runner::{Simulator, command_line, trials};
 
 const SIMULATORS: &[Simulator] = &[
     groups::SIMULATOR,
+    workloads::SIMULATOR,
     full::SIMULATOR,
     redis_clusters::SIMULATOR,
     joined::SIMULATOR,

@@ -11,6 +11,7 @@ use crate::runner::{Simulator, first_failure};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Fast,
+    Workloads,
     Full,
     Shards,
     Joined,
@@ -20,6 +21,7 @@ impl Kind {
     fn of(simulator: &Simulator) -> Self {
         match simulator.name {
             "groups" => Self::Fast,
+            "workloads" => Self::Workloads,
             "full" => Self::Full,
             "redis_clusters" => Self::Shards,
             "joined" => Self::Joined,
@@ -30,7 +32,7 @@ impl Kind {
     /// `--quick` looks for what must be found within this many seeds.
     fn quick_seeds(self) -> u64 {
         match self {
-            Self::Fast => 500,
+            Self::Fast | Self::Workloads => 500,
             Self::Full => 100,
             Self::Shards => 50,
             Self::Joined => 20_000,
@@ -64,7 +66,7 @@ fn seeds_max(simulator: Kind, mutation: Mutation) -> Option<u64> {
             | Mutation::ExpiryPassedOn
             | Mutation::CopiedFromEmptySide,
         ) => (simulator == Kind::Joined).then_some(20_000),
-        (Kind::Shards | Kind::Joined, _) => None,
+        (Kind::Shards | Kind::Joined | Kind::Workloads, _) => None,
         (
             Kind::Fast,
             Mutation::StageForgotten

@@ -10,10 +10,8 @@ pub(crate) fn in_words(fleet: &Fleet, text: &str) -> String {
         let address = format!("Address {{ ip: {}, port: {} }}", server.address.ip, server.address.port);
         text = text.replace(&address, &server.name);
         text = text.replace(&server.address.to_string(), &server.name);
-        let now = server.run_id_text();
-        let process = &now[..16];
         for number in 1..=server.starts {
-            let run_id = format!("RunId(\"{process}{number:024x}\")");
+            let run_id = format!("{:?}", server.run_id_of(number));
             text = text.replace(&run_id, &format!("{}#{number}", server.name));
         }
     }

@@ -141,7 +141,7 @@ pub(crate) fn goals() -> Vec<&'static str> {
     let faults = KINDS.iter().map(|(_, name)| *name);
     let reasons = UNFIT.iter().chain(LOST).map(|(_, name)| *name);
     let marks = faults.chain(reasons).chain(moments()).chain(OTHERS.iter().copied());
-    let mut goals: Vec<&str> = marks.chain(Invariants::names()).collect();
+    let mut goals: Vec<&str> = marks.chain(Invariants::new().names()).collect();
     goals.sort_unstable();
     goals.dedup();
     goals

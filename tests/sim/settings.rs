@@ -3,6 +3,7 @@
 use cfgserver_core::core::detection::Probing;
 
 use crate::chance::Chance;
+use crate::redis::Workload;
 
 /// A split takes about so long when nothing goes wrong.
 const SPLIT_MS: u64 = 6_000;
@@ -52,6 +53,19 @@ pub(crate) struct Settings {
     pub(crate) proxies: u64,
     /// How many nodes watch a primary closely.
     pub(crate) probing: Probing,
+    /// Set in the simulator of workloads.
+    pub(crate) workloads: Option<Workloads>,
+}
+
+/// How instances are used and deployed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Workloads {
+    pub(crate) workload: Workload,
+    /// Instances have save points.
+    pub(crate) saves: bool,
+    /// Instances have host names, and a new process may get another address.
+    pub(crate) has_names: bool,
+    pub(crate) accept_loss_after_ms: u64,
 }
 
 impl Settings {
@@ -129,11 +143,58 @@ impl Settings {
             subscribers: chance.within(1, 3),
             proxies: *chance.pick(&[0, 1, 1, 2]),
             probing: *chance.pick(&[Probing::All, Probing::All, Probing::All, Probing::Few]),
+            workloads: None,
         };
         if settings.splits_group() {
             settings.chaos_ms = settings.chaos_ms.max(SPLIT_MS);
         }
         settings
+    }
+
+    /// Three nodes in a good network, without operators, regions or proxies: only instances and leaders fail.
+    pub(crate) fn draw_for_workloads(chance: &mut Chance) -> Self {
+        use Workload::{Expiring, Growing, IdleQueue, Queue, Steady};
+        let group = |chance: &mut Chance| GroupSettings {
+            replicas: *chance.pick(&[1, 2, 2]),
+            quorum: 2,
+            down_after_ms: *chance.pick(&[1_000, 2_000]),
+            strict: false,
+            observe: false,
+            ..GroupSettings::draw(chance, 3)
+        };
+        let workloads = Workloads {
+            workload: *chance.pick(&[Steady, Growing, Queue, Queue, IdleQueue, Expiring]),
+            saves: chance.permille(600),
+            has_names: chance.permille(300),
+            accept_loss_after_ms: *chance.pick(&[5_000, 20_000]),
+        };
+        let groups = if workloads.has_names { 2 } else { 1 };
+        Self {
+            nodes: 3,
+            groups: (0..groups).map(|_| group(chance)).collect(),
+            delay_ms: (1, 5),
+            spikes_permille: 0,
+            slow_commit_permille: 0,
+            slow_apply_permille: 0,
+            late_order_permille: 0,
+            loss_permille: 0,
+            check_plans: chance.permille(100),
+            warm: true,
+            version: *chance.pick(&["7.0.15", "7.0.15", "6.2.14"]),
+            lag_ms: *chance.pick(&[1, 5, 50]),
+            sync_ms: *chance.pick(&[100, 2_000, 5_000]),
+            load_ms: *chance.pick(&[5, 100, 2_000]),
+            appends: chance.permille(400),
+            write_every_ms: *chance.pick(&[100, 300, 2_000]),
+            calm_ms: 3_000,
+            chaos_ms: chance.within(2_000, 25_000),
+            faults: chance.within(1, 4),
+            operator_every_ms: 0,
+            subscribers: 0,
+            proxies: 0,
+            probing: Probing::All,
+            workloads: Some(workloads),
+        }
     }
 }
 

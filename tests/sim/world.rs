@@ -31,9 +31,13 @@ pub(crate) struct Simulation {
 }
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, story: Story) -> Self {
+    pub(crate) fn new(seed: u64, draw: fn(&mut Chance) -> Settings, story: Story) -> Self {
         let mut chance = Chance::new(seed);
-        let settings = Settings::draw(&mut chance);
+        let settings = draw(&mut chance);
+        let invariants = match settings.workloads {
+            Some(_) => Invariants::about_data(),
+            None => Invariants::new(),
+        };
         let mut core = Core::new(settings, chance, story);
         let mut world = {
             setup::make_instances(&mut core);
@@ -42,7 +46,7 @@ impl Simulation {
             Self {
                 nodes,
                 clients: Clients::default(),
-                invariants: Invariants::new(),
+                invariants,
                 events: 0,
                 traps: Vec::new(),
                 quiet: end::Quiet::default(),
@@ -99,7 +103,9 @@ impl Simulation {
             if !self.traps.is_empty() {
                 self.spring_traps(&facts);
             }
-            self.write_history(&facts);
+            if self.core.settings.workloads.is_none() {
+                self.write_history(&facts);
+            }
             let stage = Stage {
                 core: &self.core,
                 nodes: &self.nodes,
@@ -300,10 +306,8 @@ impl Simulation {
         self.core.after(ms, Event::WriterTurn { group });
         let now = self.core.now;
         let state = self.core.log.state();
-        let committed = state
-            .group_named(&group_name(group).to_string())
-            .map(|group| group.primary);
-        let at = committed.and_then(|address| self.core.server_at(address));
+        let committed = state.group_named(&group_name(group).to_string()).map(AsRef::as_ref);
+        let at = committed.and_then(|group| self.core.fleet.member(group, group.primary));
         let any = |fleet: &crate::redis::Fleet| {
             (0..fleet.servers.len())
                 .find(|who| fleet.servers[*who].home == Some(group) && fleet.servers[*who].is_primary())

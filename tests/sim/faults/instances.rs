@@ -1,6 +1,6 @@
 //! What goes wrong with instances.
 
-use cfgserver_core::core::model::NodeId;
+use cfgserver_core::core::model::{Address, NodeId};
 
 use super::Fault;
 use crate::event::Event;
@@ -38,6 +38,7 @@ impl Simulation {
         if self.core.fleet.servers[who].running {
             return;
         }
+        self.assign_address(who);
         let name = self.name(who);
         self.says(format!("{name} starts, with its data: {keeps_data}"));
         let load_ms = self.core.settings.load_ms;
@@ -48,6 +49,29 @@ impl Simulation {
             self.core.fleet.keep_old_snapshot(who, now % 2_000);
         }
         self.core.fleet.start(who, keeps_data, load_ms, now);
+    }
+
+    /// A container may start at a new address, or at that of another one that is stopped.
+    fn assign_address(&mut self, who: Index) {
+        let servers = &self.core.fleet.servers;
+        if servers[who].host.is_none() || self.core.chance.permille(300) {
+            return;
+        }
+        let stopped = (0..servers.len()).find(|other| *other != who && !servers[*other].running);
+        let (address, mark) = match stopped {
+            Some(other) => (servers[other].address, "address: of another instance"),
+            None => {
+                let address = format!("10.1.{who}.{}:6379", servers[who].starts);
+                (address.parse().unwrap(), "address: new")
+            }
+        };
+        self.core.coverage.mark(mark);
+        self.says(format!(
+            "{} moves from {} to {address}",
+            self.name(who),
+            self.core.fleet.servers[who].address
+        ));
+        self.core.fleet.readdress(who, address);
     }
 
     /// Everything is deleted, and what is written again does not come to the replicas.
@@ -172,39 +196,28 @@ impl Simulation {
 
     /// Another process, with other data, takes the address of a member.
     pub(super) fn foreign(&mut self, who: Index) {
+        if self.core.fleet.servers[who].host.is_some() {
+            // The name is the member. Its address is reused by the instances of the other group.
+            return self.crash_server(who, true);
+        }
         let name = self.name(who);
         self.says(format!("a stranger takes the address of {name}"));
         let now = self.core.now;
         self.core.fleet.stop(who, now);
-        let (lineage, home, follows) = self.stranger(who);
-        let server = &mut self.core.fleet.servers[who];
-        server.home = home;
-        server.lineage = lineage;
-        server.second_lineage = None;
-        server.offset = 500_000;
-        server.keys = 77;
-        server.saved_follows = follows;
+        let (source, follows) = self.stranger(who);
+        self.core.fleet.replace_with_stranger(who, source, follows);
         let ms = self.core.chance.within(100, 5_000);
         self.core
             .after(ms, Event::Fault(Fault::ServerUp { who, keeps_data: true }));
     }
 
-    /// An instance of another group, or of nobody here: what it has, whose it is, whom it follows.
-    pub(super) fn stranger(
-        &mut self,
-        who: Index,
-    ) -> (u32, Option<usize>, Option<cfgserver_core::core::model::Address>) {
-        let groups = self.core.settings.groups.len();
-        let other = self.core.chance.index(groups);
+    /// The primary of another group whose data a stranger has, if any, and the address that it follows.
+    pub(super) fn stranger(&mut self, who: Index) -> (Option<Index>, Option<Address>) {
+        let other = self.core.chance.index(self.core.settings.groups.len());
         let own = self.core.fleet.servers[who].home;
-        let primary = self.primary_of(other);
-        match primary.filter(|primary| own != Some(other) && *primary != who) {
-            Some(primary) => {
-                let primary = &self.core.fleet.servers[primary];
-                let follows = self.core.chance.permille(500).then_some(primary.address);
-                (primary.lineage, Some(other), follows)
-            }
-            None => (self.core.fleet.lineages.fresh(), None, None),
-        }
+        let source = self.primary_of(other);
+        let source = source.filter(|primary| own != Some(other) && *primary != who);
+        let followed = source.filter(|_| self.core.chance.permille(500));
+        (source, followed.map(|primary| self.core.fleet.servers[primary].address))
     }
 }

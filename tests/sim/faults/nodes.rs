@@ -28,7 +28,7 @@ impl Simulation {
         self.core.after(ms, Event::NodeStarts { node: id });
     }
 
-    fn end_node(&mut self, id: NodeId) -> bool {
+    pub(super) fn end_node(&mut self, id: NodeId) -> bool {
         let runs = self.nodes[id as usize - 1].running;
         if runs {
             self.nodes[id as usize - 1].stop(&mut self.core);

@@ -26,7 +26,7 @@ use super::story::Story;
 use crate::chance::Chance;
 use crate::core::{Core, START};
 use crate::fact::Fact;
-use crate::invariants::{Invariants, Scene};
+use crate::invariants::{Invariants, Scene, lawful_wait_ms};
 use crate::panics;
 use crate::record::Coverage;
 use crate::settings::Settings;
@@ -410,21 +410,11 @@ impl SimulatedCluster {
         }
     }
 
-    /// The brake may hold a failover, and an operator may have turned it off for a while: that wait is added.
-    fn quiet_limit(&self) -> u64 {
-        let state = self.ledger.state();
-        let wall = Timestamp(cfgserver_node::testing::host::EPOCH_MS + self.now() - START);
-        let held = state
-            .groups()
-            .filter_map(|group| cfgserver_core::core::failover_planner::held_until(group, wall));
-        let held = held.map(|until| until.0.saturating_sub(wall.0));
-        // It ends by the clock of the node that leads.
-        let latest = Timestamp(wall.0 - machines::SKEW_MS);
-        let off = state
-            .groups()
-            .filter_map(|group| group.config.automatic.left_ms(latest));
-        let longest = held.chain(off).max().unwrap_or_default();
-        QUIET_MS + longest.min(3_600_000)
+    /// How long after the last fault all must be well.
+    fn quiet_limit(&mut self) -> u64 {
+        let earliest = Timestamp(cfgserver_node::testing::host::EPOCH_MS + self.now() - START - machines::SKEW_MS);
+        let lawful_ms = self.at_this_moment(|_, moment| lawful_wait_ms(moment, earliest));
+        QUIET_MS + lawful_ms.min(3_600_000)
     }
 
     fn tell_the_end(&mut self) {

@@ -1,18 +1,32 @@
 //! The brake on flapping: after two false alarms within an hour, a primary that still runs is replaced only after a wait, longer every
 //! time. Told by the log's own time; where a wall clock jumped nothing can be said.
 
-use cfgserver_core::core::failover_planner::Elsewhere;
-use cfgserver_core::core::model::{FailoverKind, Member, Switch};
+use std::collections::BTreeMap;
+
+use cfgserver_core::core::model::{Address, FailoverKind, Group, Switch};
 use cfgserver_core::core::state::{Command, Outcome};
 
+use super::limits::KNOWN_MS;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
+use crate::redis::Replica;
 
 const WINDOW_MS: u64 = 3_600_000;
 const FIRST_WAIT_MS: u64 = 30_000;
 
 #[derive(Default)]
-pub(super) struct Brake;
+pub(super) struct Brake {
+    /// The first and the last time at which each member was found in sync with its primary, without a break.
+    followed_at: BTreeMap<Address, (u64, u64)>,
+}
+
+/// The longest that the brake may hold a failover back: each automatic switch may have been a false alarm.
+pub(super) fn longest_wait_ms(group: &Group) -> u64 {
+    let switches = group.switches.iter().filter(|switch| switch.automatic).count();
+    switches
+        .checked_sub(2)
+        .map_or(0, |doublings| FIRST_WAIT_MS << doublings)
+}
 
 impl Invariant for Brake {
     fn name(&self) -> &'static str {
@@ -20,6 +34,14 @@ impl Invariant for Brake {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        for server in &scene.fleet().servers {
+            if server.is_primary() || !server.running {
+                self.followed_at.remove(&server.address);
+            } else if matches!(server.replica, Replica::Up { stalled: None, .. }) {
+                let now = scene.now();
+                self.followed_at.entry(server.address).or_insert((now, now)).1 = now;
+            }
+        }
         let Fact::Committed {
             command,
             outcome: Outcome::Done { .. },
@@ -42,14 +64,17 @@ impl Invariant for Brake {
             return Ok(());
         };
         // Whoever gives a region up wants all of its groups to move now.
-        let is_taken_over = Elsewhere::taken_over_by(&**before, group.primary, now).is_some();
+        let is_taken_over = !before.header().takeovers.is_empty();
         if is_taken_over || nodes(scene).any(|node| node.skewed) {
             return Ok(());
         }
-        // The process that was replaced runs on, and has been seen to follow.
+        // The process that was replaced runs on, and had followed for a while before the present primary was lost.
         let is_false_alarm = |switch: &&Switch| {
             let former = scene.server_at(switch.from).filter(|server| server.running);
-            let is_back = group.members.get(&switch.from).is_some_and(Member::has_copy);
+            let is_back = self
+                .followed_at
+                .get(&switch.from)
+                .is_some_and(|(first, last)| last - first > KNOWN_MS);
             switch.automatic && is_back && former.is_some_and(|server| Some(server.run_id()) == switch.from_run_id)
         };
         let recorded = group.primary_member().and_then(|member| member.run_id.clone());

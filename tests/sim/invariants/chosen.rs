@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, Facts, FailoverKind, Group, Lineage, LinkState, NodeId, Verdict};
+use cfgserver_core::core::model::{Address, FailoverKind, Group, LinkState, NodeId, Verdict};
 use cfgserver_core::core::state::{Command, Outcome, Regions, State};
 
 use super::{Invariant, Scene, nodes};
@@ -155,35 +155,25 @@ fn leader(scene: &dyn Scene) -> Option<NodeId> {
     leading.next().filter(|node| node.leads.is_some()).map(|node| node.id)
 }
 
-/// On record as the process that it is, cut off from nothing but its primary, and known to the leader as it is.
+/// Whether a replica was in sync, has lost nothing but its primary, and the leader has read its INFO since.
 fn in_good_standing(scene: &dyn Scene, leader: NodeId, group: &Group, server: &Server, known_ms: u64) -> bool {
     let (now, address): (u64, Address) = (scene.now(), server.address);
-    let on_record = group.members.get(&address).is_some_and(|member| {
-        member.has_copy() && member.quarantine.is_none() && member.run_id.as_ref() == Some(&server.run_id())
-    });
-    let able = server.alive() && !server.hung(now) && !server.loading(now) && server.keys > 0 && server.priority != 0;
+    let is_known = group
+        .members
+        .get(&address)
+        .is_some_and(|member| member.run_id == Some(server.run_id()));
+    let has_keys = scene.fleet().at(address).is_some_and(|who| scene.fleet().keys(who) > 0);
+    // Without replication ids, the nodes have to see a new process in sync themselves.
+    let shows_it = !server.version.starts_with('2') || server.starts == 1;
+    let is_copy = is_known && has_keys && server.was_in_sync && shows_it && !server.is_stranger;
+    let able = server.alive() && !server.hung(now) && !server.loading(now) && server.priority != 0;
     let cut_off = server.link_lost_at.is_some_and(|at| LOST_MS.contains(&(now - at)));
     let known = scene.sighting(leader, group.id, address).is_some_and(|sighting| {
         let fresh = sighting.facts_at.zip(server.link_lost_at);
         let fresh = fresh.is_some_and(|(at, lost_at)| at.0 >= lost_at && at.0 + known_ms <= now);
         let facts = sighting.facts.as_ref();
-        let same = facts.is_some_and(|facts| {
-            let itself = facts.run_id == server.run_id() && facts.replica_offset == server.offset;
-            itself && !copied_other_data(group, address, facts)
-        });
+        let same = facts.is_some_and(|facts| facts.run_id == server.run_id() && facts.replica_offset == server.offset);
         sighting.verdict == Verdict::Up && sighting.link == LinkState::Connected && fresh && same
     });
-    on_record && able && cut_off && !server.is_primary() && !server.link_up() && !server.syncing() && known
-}
-
-/// Its data descends neither from what it had when it was put on record nor from the primary's.
-fn copied_other_data(group: &Group, address: Address, facts: &Facts) -> bool {
-    let on_record = [group.members.get(&address), group.primary_member()];
-    let known: Vec<&Lineage> = on_record
-        .into_iter()
-        .flatten()
-        .filter_map(|member| member.lineage.as_ref())
-        .collect();
-    let its = facts.lineage.as_ref();
-    !known.is_empty() && its.is_some_and(|its| !known.iter().any(|known| known.related(its)))
+    is_copy && able && cut_off && !server.is_primary() && !server.link_up() && !server.syncing() && known
 }

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use cfgserver_core::core::model::{Address, DrainStage, Group, PlannedWork};
 use cfgserver_core::core::state::{Command, Outcome, PlannedWorkChange, State};
 
+use super::well::is_vouched_for;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
 
@@ -30,7 +31,7 @@ impl Invariant for Drained {
                     change: PlannedWorkChange::Drain(new),
                 } if !new.partly => {
                     scene.judges(self.name());
-                    copies_are_left(after, &new.hosts)
+                    copies_are_left(scene, after, &new.hosts)
                 }
                 _ => Ok(()),
             },
@@ -71,12 +72,15 @@ impl Invariant for Drained {
     }
 }
 
-/// Every group with an instance on these hosts has one in sync elsewhere, as far as is on record.
-fn copies_are_left(state: &State, hosts: &BTreeSet<IpAddr>) -> Result<(), String> {
+/// Every group with an instance on these hosts has another elsewhere that has been in sync.
+fn copies_are_left(scene: &dyn Scene, state: &State, hosts: &BTreeSet<IpAddr>) -> Result<(), String> {
     let groups: BTreeSet<_> = hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
     for group in groups.iter().filter_map(|id| state.group(*id)) {
         let is_copy = |address: &Address| {
-            let synced = group.members.get(address).is_some_and(|member| member.synced);
+            let synced = scene
+                .fleet()
+                .at(*address)
+                .is_some_and(|who| scene.fleet().in_sync_at(who) > 0);
             (synced || *address == group.primary) && !state.is_drained(address.ip)
         };
         if !group.members.keys().any(is_copy) {
@@ -97,10 +101,7 @@ fn is_back(
     let Some((server, group)) = scene.server_at(address).zip(group) else {
         return false;
     };
-    let is_member = group
-        .members
-        .get(&address)
-        .is_some_and(|member| member.quarantine.is_none());
+    let is_member = !server.is_stranger && is_vouched_for(group, address, server);
     let follows = server.follows == Some(group.primary) && !server.is_primary();
     // What all is well means for the group itself is judged elsewhere.
     let is_known = nodes(scene).all(|node| !node.member || node.caught_up);

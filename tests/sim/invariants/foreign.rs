@@ -1,14 +1,20 @@
-//! Never is an instance ordered that is known to be of another group (*known identity*).
+//! An unrelated server at the address of a member gets no order that changes its role or its data.
+
+use std::collections::BTreeSet;
 
 use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Facts, Group, Member};
-use cfgserver_core::core::state::State;
+use cfgserver_core::core::model::{Group, RunId};
 
+use super::limits::Limit;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
+use crate::redis::{Fleet, Index};
 
 #[derive(Default)]
-pub(super) struct Foreign;
+pub(super) struct Foreign {
+    /// Processes that ran at the address of a primary: clients have used them as that.
+    primaries: BTreeSet<RunId>,
+}
 
 impl Invariant for Foreign {
     fn name(&self) -> &'static str {
@@ -17,47 +23,64 @@ impl Invariant for Foreign {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
+            Fact::Committed { before, .. } => {
+                let primaries = before.groups().filter_map(|group| scene.server_at(group.primary));
+                let strangers = primaries.filter(|server| server.is_stranger && server.running);
+                self.primaries.extend(strangers.map(|server| server.run_id()));
+                Ok(())
+            }
             Fact::OrderSent {
-                node,
                 group,
-                address,
-                order,
-                run_id,
                 applied,
+                address,
+                order: order @ (Order::Follow { .. } | Order::Promote),
+                run_id,
                 ..
             } => {
-                let Some(known) = applied.group(*group) else {
+                scene.judges(self.name());
+                let fleet = scene.fleet();
+                let Some(group) = applied.group(*group) else {
                     return Ok(());
                 };
-                scene.judges(self.name());
-                let seen = scene.sighting(*node, *group, *address).and_then(|seen| seen.facts);
-                // A process on record stays a member whatever it was made to copy: it is turned, but not promoted.
-                let on_record = known.members.get(address).and_then(|member| member.run_id.as_ref()) == Some(run_id);
-                // An order for a process that is there no more is obeyed by nobody.
-                let seen = seen.filter(|facts| facts.run_id == *run_id);
-                let turned = on_record && matches!(order, Order::Follow { .. } | Order::Hold | Order::Unpause);
-                if !turned
-                    && *address != known.primary
-                    && seen.is_some_and(|facts| belongs_elsewhere(applied, known, *address, &facts))
+                let is_stranger = |who: &Index| {
+                    let server = &fleet.servers[*who];
+                    server.is_stranger && server.running && server.run_id() == *run_id
+                };
+                match fleet
+                    .at(*address)
+                    .filter(|who| is_stranger(who) && fleet.keys(*who) > 0)
                 {
-                    return Err(format!("{address} is of another group and is ordered: {order}"));
+                    None => Ok(()),
+                    Some(who)
+                        if Limit::StrangerAsPrimary
+                            .applies(scene, self.primaries.contains(run_id) || shares_data(fleet, group, who)) =>
+                    {
+                        Ok(())
+                    }
+                    Some(who) if Limit::StrangerLikeMember.applies(scene, looks_like_member(fleet, group, who)) => {
+                        Ok(())
+                    }
+                    Some(who) => Err(format!(
+                        "{} is unrelated, and is ordered: {order}",
+                        fleet.servers[who].name
+                    )),
                 }
-                Ok(())
             }
             _ => Ok(()),
         }
     }
 }
 
-/// What it says of itself names another group's data, and not this group's nor its own of before.
-fn belongs_elsewhere(state: &State, group: &Group, address: Address, facts: &Facts) -> bool {
-    let Some(lineage) = &facts.lineage else { return false };
-    let of = |member: Option<&Member>| member.and_then(|member| member.lineage.clone());
-    let own = group.members.get(&address).filter(|member| member.synced);
-    let ours = [of(group.primary_member()), of(own)];
-    if ours.iter().flatten().any(|ours| ours.related(lineage)) {
-        return false;
-    }
-    let mut others = state.groups().filter(|other| other.id != group.id);
-    others.any(|other| of(other.primary_member()).is_some_and(|theirs| theirs.related(lineage)))
+/// Whether members have copied a stranger by themselves, or it has copied them.
+fn shares_data(fleet: &Fleet, group: &Group, who: Index) -> bool {
+    let members = group.members.keys().filter_map(|address| fleet.at(*address));
+    let mut others = members.filter(|other| !fleet.servers[*other].is_stranger);
+    others.any(|other| fleet.origin_of_data(other) == fleet.origin_of_data(who))
+}
+
+/// Whether a stranger shows nothing but its keys, and has the same workload or the address of a former primary.
+fn looks_like_member(fleet: &Fleet, group: &Group, who: Index) -> bool {
+    let server = &fleet.servers[who];
+    let was_primary = group.switches.iter().any(|switch| switch.from == server.address);
+    !server.shows_origin() && (server.home.is_some() || was_primary)
 }

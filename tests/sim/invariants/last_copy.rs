@@ -1,28 +1,36 @@
-//! The last copy of the data is never overwritten because cfgserver said so: no instance with data is sent to copy a
-//! primary that had come back without, and could be known to have; nor one whose place another process has taken.
-//!
-//! A primary that loses its data after the order was given, or so shortly before that no INFO can tell, is a race that
-//! nobody can win.
+//! No order destroys the last copy of an acknowledged write unless the loss is reported (`+lost-writes`). And no order sends an instance
+//! with keys to copy a primary that is dead, or that came back with nothing.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Facts, Group, Verdict};
+use cfgserver_core::core::model::{Address, EventKind, Group, GroupId, InstanceRef, RunId};
 
+use super::limits::{KNOWN_MS, Limit};
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-
-/// INFO of the primary may be as old as this when somebody is sent to it, its way included.
-const KNOWN_MS: u64 = 2_000 + 1_500;
+use crate::redis::{Index, Overwritten, Server};
 
 #[derive(Default)]
 pub(super) struct LastCopy {
-    /// Who was last sent to whom, and whether that one could be known to be empty then.
-    sent: BTreeMap<Address, (Address, bool)>,
-    /// When an instance last had no keys, as far as a copy shows: it had none when it began to load another's, or what it
-    /// loaded had none. What it has now came later.
-    empty_at: BTreeMap<Address, u64>,
+    /// The last order to follow that each instance has carried out.
+    orders: BTreeMap<Index, Follow>,
+    /// When each group last reported a loss.
+    reported_at: BTreeMap<GroupId, u64>,
+    /// Processes whose loss was reported. Without a stream to count, a second report would say the same.
+    reported: BTreeSet<RunId>,
+    /// When the first order to follow left that an instance has not carried out yet.
+    sent_at: BTreeMap<Address, u64>,
+    /// The first loss of each group that is not reported yet.
+    unreported: BTreeMap<GroupId, String>,
+}
+
+#[derive(Clone, Copy)]
+struct Follow {
+    group: GroupId,
+    sent_at: u64,
+    /// The process that was the source then.
+    source_started_at: u64,
 }
 
 impl Invariant for LastCopy {
@@ -33,88 +41,113 @@ impl Invariant for LastCopy {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::OrderSent {
-                node,
                 group,
                 address,
-                order: Order::Follow { primary, .. },
+                order: Order::Follow { .. },
                 applied,
-                repeated,
+                repeated: false,
                 ..
             } => {
-                // A keeper has what the primary writes.
-                let through = applied.group(*group).filter(|group| group.keeper == Some(*primary));
-                let primary = &through.map_or(*primary, |group| group.primary);
-                // A repair rests on the leader's own sighting of the primary: Up.
-                let repairs = !repeated && applied.group(*group).is_some_and(|group| group.failover.is_none());
-                let seen = scene.sighting(*node, *group, *primary);
-                if repairs && seen.is_none_or(|seen| seen.verdict != Verdict::Up) {
-                    return Err(format!(
-                        "{address} is turned to {primary}, which node {node} does not see Up"
-                    ));
-                }
-                if repairs && another_process(scene, applied.group(*group), *primary) {
-                    return Err(format!(
-                        "{address} is turned to {primary}, where another process is than the one on record"
-                    ));
-                }
-                // The planner goes by INFO. What the leader has read counts; what happened after that may not be known.
-                let read = |of: Address| scene.sighting(*node, *group, of).and_then(|seen| seen.facts);
-                let known_empty = scene.fleet().at(*primary).is_some_and(|index| {
-                    let source = &scene.fleet().servers[index];
-                    let long_since = scene.now() - source.started_at > KNOWN_MS;
-                    let empty = |facts: Arc<Facts>| facts.keys == 0 && facts.run_id == source.run_id();
-                    // What its clients deleted is not lost, whatever becomes of the primary later.
-                    let lost = scene.fleet().keys(index) == 0 && !scene.fleet().is_emptied(index);
-                    lost && (long_since || read(*primary).is_some_and(empty))
-                });
-                let empty_at = self.empty_at.get(address).copied().unwrap_or_default();
-                let long_since = scene.now() - empty_at > KNOWN_MS;
-                // It said that it had none, and was given some before the order arrived: by a client, or with the stream of the
-                // primary that it copied when that one was empty.
-                let said_empty = scene.sighting(*node, *group, *address).is_some_and(|seen| {
-                    let fresh = seen.facts_at.is_some_and(|at| scene.now() - at.0 <= KNOWN_MS);
-                    let facts = seen.facts.filter(|_| fresh);
-                    facts.is_some_and(|facts| facts.keys == 0 && !facts.loading && !facts.sync_in_progress)
-                });
-                // What was read before it was empty tells of keys that are gone.
-                let seen_full = scene.sighting(*node, *group, *address).is_some_and(|seen| {
-                    let since = seen.facts_at.is_some_and(|at| at.0 > empty_at);
-                    since && seen.facts.is_some_and(|facts| facts.keys > 0)
-                });
-                let known_full = !said_empty && (long_since || seen_full);
-                self.sent.insert(*address, (*primary, known_empty && known_full));
-                Ok(())
+                self.sent_at.insert(*address, scene.now());
+                let repaired = applied.group(*group).filter(|group| group.failover.is_none());
+                return repaired.map_or(Ok(()), |group| check_source(scene, group, *address));
             }
-            Fact::Overwritten(overwritten) => {
-                let (who, source) = (
-                    &scene.fleet().servers[overwritten.who],
-                    &scene.fleet().servers[overwritten.source],
-                );
-                scene.judges(self.name());
-                if !overwritten.had_keys || !overwritten.source_has_keys {
-                    self.empty_at.insert(who.address, scene.now());
-                }
-                let lost = overwritten.ordered && overwritten.had_keys && !overwritten.source_has_keys;
-                let known = self.sent.get(&who.address) == Some(&(source.address, true));
-                if lost && known && who.home == source.home {
-                    return Err(format!(
-                        "{} had data and was sent to copy {}, which has none",
-                        who.name, source.name
-                    ));
-                }
-                Ok(())
+            Fact::OrderDone {
+                group,
+                server,
+                order: Order::Follow { primary, .. },
+                ..
+            } => {
+                let sent_at = self.sent_at.get(&scene.fleet().servers[*server].address);
+                let follow = Follow {
+                    group: *group,
+                    sent_at: sent_at.copied().unwrap_or(scene.now()),
+                    source_started_at: scene.server_at(*primary).map_or(0, |source| source.started_at),
+                };
+                self.orders.insert(*server, follow);
             }
-            _ => Ok(()),
+            // Instances that join or leave are judged by `discarded`.
+            Fact::VisitDone { server, .. } => _ = self.orders.remove(server),
+            Fact::Committed { events, .. } => {
+                for event in events.iter() {
+                    if let (
+                        Some(group),
+                        EventKind::LostWrites {
+                            instance: InstanceRef::Replica { address, .. },
+                            ..
+                        },
+                    ) = (event.group, &event.kind)
+                    {
+                        self.reported_at.insert(group, scene.now());
+                        self.reported.extend(scene.server_at(*address).map(Server::run_id));
+                        self.unreported.remove(&group);
+                    }
+                }
+            }
+            Fact::Overwritten(overwritten) if overwritten.ordered => self.overwritten(scene, overwritten),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn at_the_end(&mut self, _scene: &dyn Scene) -> Result<(), String> {
+        self.unreported.values().next().cloned().map_or(Ok(()), Err)
+    }
+}
+
+impl LastCopy {
+    fn overwritten(&mut self, scene: &dyn Scene, overwritten: &Overwritten) {
+        let Some(order) = self.orders.get(&overwritten.who) else {
+            return;
+        };
+        scene.judges(self.name());
+        let servers = &scene.fleet().servers;
+        let (who, source) = (&servers[overwritten.who], &servers[overwritten.source]);
+        // The order was for a source that has restarted since, and may have had these writes.
+        let is_ordered = source.started_at == order.source_started_at && source.started_at + KNOWN_MS < order.sent_at;
+        let Some(lost) = overwritten.last_copies.filter(|_| overwritten.had_keys && is_ordered) else {
+            return;
+        };
+        scene.judges("a last copy is overwritten");
+        let is_reported = self
+            .reported_at
+            .get(&order.group)
+            .is_some_and(|at| *at >= lost.first.min(order.sent_at));
+        let is_reported = self.reported.remove(&who.run_id()) || is_reported;
+        if !is_reported && !Limit::NoPosition.applies(scene, !overwritten.showed_position) {
+            let (from, to) = (scene.now() - lost.first, scene.now() - lost.last);
+            let loss = format!(
+                "{} had the last copy of the writes from {from} to {to} ms before it copied {}, and no loss was reported",
+                who.name, source.name
+            );
+            self.unreported.entry(order.group).or_insert(loss);
         }
     }
 }
 
-/// For long enough to be known, the process at the address of the primary, or of a bridge, is not the one that is committed.
-fn another_process(scene: &dyn Scene, group: Option<&Arc<Group>>, primary: Address) -> bool {
-    let recorded = group
-        .and_then(|group| group.members.get(&primary))
-        .and_then(|member| member.run_id.clone());
-    let there = scene.server_at(primary).filter(|instance| instance.running);
-    let known = there.filter(|instance| scene.now() - instance.started_at > KNOWN_MS);
-    known.is_some_and(|instance| recorded != Some(instance.run_id()))
+/// Checks that a repair does not send an instance with keys to a primary that is known to have none to offer.
+fn check_source(scene: &dyn Scene, group: &Group, address: Address) -> Result<(), String> {
+    let fleet = scene.fleet();
+    let Some((who, primary)) = fleet.at(address).zip(fleet.member(group, group.primary)) else {
+        return Ok(());
+    };
+    let (server, source) = (&fleet.servers[who], &fleet.servers[primary]);
+    let is_known = |since: u64| scene.now() - since > KNOWN_MS;
+    if fleet.keys(who) == 0 || !is_known(server.started_at.max(fleet.changed_at(who))) {
+        return Ok(());
+    }
+    if !source.running && is_known(source.stopped_at) {
+        return Err(format!(
+            "{} is sent to copy {}, which is dead",
+            server.name, source.name
+        ));
+    }
+    let was_promoted = source.was_in_sync;
+    if source.running && is_known(source.started_at) && fleet.has_nothing(primary) && !was_promoted {
+        return Err(format!(
+            "{} is sent to copy {}, which is back empty",
+            server.name, source.name
+        ));
+    }
+    Ok(())
 }

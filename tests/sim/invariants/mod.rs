@@ -11,7 +11,7 @@
 //! | 7 a leader that cannot reach is not the right one | `hand_over`, `well` |
 //! | 8 a successor needs nothing but the log and the world | `well`, `same_state` |
 //! | 9 identity | `foreign`, `trusted` |
-//! | 10 never promoted | `promotion`, `synced`, `chosen`, `old_data`, `most_history` |
+//! | 10 never promoted | `promotion`, `synced`, `chosen`, `old_data`, `most_history`, `kept` |
 //! | 11 repair is careful | `last_copy`, `addresses`, `parallel` |
 //! | 12 the old primary is fenced | `fenced`, `paused`, `coordinated` |
 //! | 13 observation is local | no file: what a node shows without a majority is asked of real processes |
@@ -38,10 +38,12 @@ mod fenced;
 mod foreign;
 mod hand_over;
 mod history;
+mod kept;
 mod keys;
 mod last_copy;
 mod lease;
 mod left;
+mod limits;
 mod maintenance;
 mod members;
 mod most_history;
@@ -69,6 +71,7 @@ use crate::fact::Fact;
 
 use scene::nodes;
 pub(crate) use scene::{Listener, NodeScene, ProxyScene, Scene};
+pub(crate) use well::lawful_wait_ms;
 
 /// A rule that every step must keep.
 trait Invariant {
@@ -105,6 +108,7 @@ impl Invariants {
                 Box::<lease::Lease>::default(),
                 Box::<foreign::Foreign>::default(),
                 Box::<last_copy::LastCopy>::default(),
+                Box::<kept::Kept>::default(),
                 Box::<cancel::Cancel>::default(),
                 Box::<brake::Brake>::default(),
                 Box::<parallel::Parallel>::default(),
@@ -135,9 +139,23 @@ impl Invariants {
         }
     }
 
-    /// What the rules are called.
-    pub(crate) fn names() -> Vec<&'static str> {
-        Self::new().rules.iter().map(|rule| rule.name()).collect()
+    /// The rules about data, which also hold when addresses change hands and the log starts again from a backup.
+    pub(crate) fn about_data() -> Self {
+        Self {
+            rules: vec![
+                Box::<old_data::OldData>::default(),
+                Box::<lease::Lease>::default(),
+                Box::<foreign::Foreign>::default(),
+                Box::<last_copy::LastCopy>::default(),
+                Box::<synced::Synced>::default(),
+                Box::<kept::Kept>::default(),
+                Box::<paused::Paused>::default(),
+            ],
+        }
+    }
+
+    pub(crate) fn names(&self) -> Vec<&'static str> {
+        self.rules.iter().map(|rule| rule.name()).collect()
     }
 
     pub(crate) fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {

@@ -69,7 +69,7 @@ fn settled_on(
     primary: Index,
 ) -> Result<(), String> {
     let fleet = scene.fleet();
-    let shows_it = |who: Index| fleet.servers[who].version.starts_with('7') && !fleet.servers[who].appends;
+    let shows_it = |who: Index| fleet.servers[who].shows_origin();
     if !shows_it(primary) || !fleet.servers[primary].alive() || !fleet.servers[primary].is_primary() {
         return Ok(());
     }
@@ -107,9 +107,8 @@ fn is_seen(scene: &dyn Scene, leader: &Leader, group: &Group, who: Index, primar
     let fleet = scene.fleet();
     let (server, source) = (&fleet.servers[who], &fleet.servers[primary]);
     let is_good = server.alive() && !server.hung(scene.now()) && !server.loading(scene.now()) && server.priority != 0;
-    let on_record = group.members.get(&server.address).is_some_and(|member| {
-        member.synced && member.quarantine.is_none() && member.run_id.as_ref() == Some(&server.run_id())
-    });
+    let member = group.members.get(&server.address);
+    let is_copy = server.was_in_sync && member.is_some_and(|member| member.run_id == Some(server.run_id()));
     let seen = scene.sighting(leader.id, group.id, server.address);
     let is_known = seen.is_some_and(|seen| {
         let since = seen
@@ -120,5 +119,5 @@ fn is_seen(scene: &dyn Scene, leader: &Leader, group: &Group, who: Index, primar
             .is_some_and(|facts| facts.run_id == server.run_id() && facts.keys > 0);
         since && same && seen.verdict == Verdict::Up && seen.link == LinkState::Connected
     });
-    is_good && on_record && is_known && server.home == source.home && !server.is_primary() && fleet.keys(who) > 0
+    is_good && is_copy && is_known && server.home == source.home && !server.is_primary() && fleet.keys(who) > 0
 }

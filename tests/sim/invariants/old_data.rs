@@ -1,14 +1,21 @@
 //! A replica that was restarted, and lacks a long stretch of the primary's writes, is not promoted before the wait that the operator has
 //! configured is over: the primary may be back with them.
 
-use cfgserver_core::core::model::FailoverKind;
+use cfgserver_core::core::model::{FailoverKind, Group};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
+use crate::redis::Span;
 
 /// The manual: a replica may have been away for ten times down-after, and a busy one may lag by 20 s.
 const AWAY_DOWN_AFTERS: u64 = 10;
 const LAG_MS: u64 = 20_000;
+
+/// Data that lacks the writes of more than this time is stale.
+pub(super) fn stale_after_ms(group: &Group) -> u64 {
+    let silence_ms = group.config.silence_ms();
+    (AWAY_DOWN_AFTERS * silence_ms).max(LAG_MS) + silence_ms
+}
 
 #[derive(Default)]
 pub(super) struct OldData;
@@ -34,26 +41,24 @@ impl Invariant for OldData {
         let Some(group) = applied.group(*group) else {
             return Ok(());
         };
-        let Some((chosen, primary)) = fleet.at(*candidate).zip(fleet.at(group.primary)) else {
+        let Some((chosen, primary)) = fleet.at(*candidate).zip(fleet.member(group, group.primary)) else {
             return Ok(());
         };
-        let (server, lost) = (&fleet.servers[chosen], &fleet.servers[primary]);
+        let server = &fleet.servers[chosen];
         // A process that is gone is not promoted. Writes to a primary that came back empty are no reason to give up the data before.
-        let root = |lineage: u32| fleet.lineages.root(&format!("{lineage:040x}"));
-        if !server.running || server.run_id() != *run_id || root(server.lineage) != root(lost.lineage) {
+        let is_related = fleet.origin_of_data(chosen) == fleet.origin_of_data(primary);
+        if !server.running || server.run_id() != *run_id || !is_related {
             return Ok(());
         }
         scene.judges(self.name());
-        let Some((first, last)) = fleet.missed_writes(chosen, primary) else {
+        let Some(Span { first, last }) = fleet.missed_writes(chosen, primary) else {
             return Ok(());
         };
-        let silence_ms = group.config.silence_ms();
-        let allowed_ms = (AWAY_DOWN_AFTERS * silence_ms).max(LAG_MS) + silence_ms;
         let waited_ms = scene.now() - last;
         let has_waited = group.config.accept_loss_after_ms.is_some_and(|ms| waited_ms >= ms);
         // A clock that jumps ends the wait early.
         let is_timed = nodes(scene).all(|node| !node.skewed);
-        if server.started_at > first && last - first > allowed_ms && !has_waited && is_timed {
+        if server.started_at > first && last - first > stale_after_ms(group) && !has_waited && is_timed {
             return Err(format!(
                 "{} is chosen {waited_ms} ms after the last write, and lacks the writes of {} ms",
                 server.name,

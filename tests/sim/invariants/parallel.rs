@@ -75,10 +75,12 @@ impl Invariant for Parallel {
             let is_down = seen.is_none_or(|seen| seen.verdict.is_down());
             is_down || judged(address).is_some_and(|at| scene.now() - at < PLANNED_MS)
         };
-        // What turned out to be of another group is left alone, and not waited for.
+        // A new process may be an unrelated server, which is not waited for.
         let left_alone = |address: &Address| {
-            let member = group.members.get(address);
-            member.is_none_or(|member| member.quarantine.is_some())
+            let known = group.members.get(address).and_then(|member| member.run_id.clone());
+            scene
+                .server_at(*address)
+                .is_none_or(|server| server.is_stranger || known != Some(server.run_id()))
         };
         let copying = |(address, at): (&Address, &u64)| {
             let server = scene.server_at(*address);

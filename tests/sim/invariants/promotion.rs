@@ -10,6 +10,7 @@ use cfgserver_core::core::state::Command;
 use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
+use crate::redis::Server;
 
 #[derive(Default)]
 pub(super) struct Promotion {
@@ -94,19 +95,15 @@ impl Promotion {
         if !self.decided.contains(&(group, instance.address, instance.run_id())) {
             return Err(format!("{} was promoted, which nobody decided", instance.name));
         }
-        let others = scene
-            .fleet()
-            .servers
-            .iter()
-            .enumerate()
-            .filter(|(_, other)| other.home == instance.home);
-        let others_have = others
-            .filter(|(who, _)| *who != server)
-            .any(|(who, _)| scene.fleet().keys(who) > 0);
-        // Replicas follow a primary that came back empty by themselves, and then the group is on record as empty.
-        let state = scene.state();
-        let on_record = state.group(group).and_then(|group| group.primary_member());
-        let others_have = others_have && on_record.is_none_or(|primary| primary.non_empty);
+        let (fleet, state) = (scene.fleet(), scene.state());
+        // Once clients have written to a primary that came back empty, the keys from before are stale.
+        let primary = state.group(group).and_then(|group| fleet.at(group.primary));
+        let is_unwritten = primary.is_some_and(|primary| fleet.has_nothing(primary));
+        let has_keys = |(who, other): (usize, &Server)| {
+            let is_candidate = other.alive() && other.was_in_sync && other.priority > 0 && other.home == instance.home;
+            is_candidate && fleet.keys(who) > 0
+        };
+        let others_have = is_unwritten && fleet.servers.iter().enumerate().any(has_keys);
         let promoted = instance.is_primary() && !was_primary;
         if keys == 0 && others_have && promoted && self.replaced.known_to_be_lost(scene, server) {
             return Err(format!("{} has no data and was promoted", instance.name));

@@ -8,11 +8,9 @@ use cfgserver_core::core::failover_planner::Order;
 use cfgserver_core::core::model::{Address, Facts};
 
 use super::Scene;
+use super::limits::KNOWN_MS;
 use crate::fact::Fact;
 use crate::redis::Index;
-
-/// INFO may be as old as this when an order to promote leaves, its way included.
-const KNOWN_MS: u64 = 2_000 + 1_500;
 
 /// How often INFO is read while nothing is going on, and the same.
 const READ_MS: u64 = 10_000 + KNOWN_MS;

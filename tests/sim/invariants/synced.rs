@@ -1,4 +1,4 @@
-//! Only data of the group's own lineage is promoted: what descends from a stream that a committed primary of it had.
+//! Only the group's own data is promoted: keys that descend from what one of its primaries had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use crate::fact::Fact;
 
 #[derive(Default)]
 pub(super) struct Synced {
-    /// The roots of all streams that primaries of the group had on record.
-    roots: BTreeMap<GroupId, BTreeSet<u32>>,
+    /// The origins of all data sets that primaries of each group had.
+    origins: BTreeMap<GroupId, BTreeSet<u32>>,
     replaced: Replaced,
 }
 
@@ -23,23 +23,19 @@ impl Invariant for Synced {
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         self.replaced.note(scene, fact);
+        let fleet = scene.fleet();
         match fact {
-            Fact::Committed { after, .. } => {
-                for group in after.groups() {
-                    let primary = group.primary_member().and_then(|member| member.lineage.as_ref());
-                    // Before a word of the primary is on record, what its replicas copied is the group's.
-                    let copied = group.replicas().filter(|(_, member)| member.synced);
-                    let copied = copied
-                        .filter_map(|(_, member)| member.lineage.as_ref())
-                        .filter(|_| primary.is_none());
-                    let known = primary.into_iter().chain(copied);
-                    let fleet = scene.fleet();
-                    let roots = known.filter_map(|lineage| fleet.lineages.root(&lineage.replid));
-                    // One that came back without its data is not on record until it is decided whether a replica has more.
-                    let there = fleet.at(group.primary).map(|server| &fleet.servers[server]);
-                    let there = there.filter(|server| server.home.is_some() && server.is_primary());
-                    let its = there.and_then(|server| fleet.lineages.root(&format!("{:x}", server.lineage)));
-                    self.roots.entry(group.id).or_default().extend(roots.chain(its));
+            Fact::Committed { .. } | Fact::Overwritten(_) => {
+                for group in scene.state().groups() {
+                    let Some(primary) = fleet.member(group, group.primary) else {
+                        continue;
+                    };
+                    // Its replicas may have older data, from before the group was monitored.
+                    let replicas =
+                        (0..fleet.servers.len()).filter(|who| fleet.servers[*who].follows == Some(group.primary));
+                    let origins = self.origins.entry(group.id);
+                    let origins = origins.or_insert_with(|| replicas.map(|who| fleet.origin_of_data(who)).collect());
+                    origins.insert(fleet.origin_of_data(primary));
                 }
                 Ok(())
             }
@@ -48,15 +44,15 @@ impl Invariant for Synced {
                 server,
                 order: Order::Promote,
                 was_primary: false,
+                keys: 1..,
                 ..
             } => {
-                let instance = &scene.fleet().servers[*server];
-                let root = scene.fleet().lineages.root(&format!("{:x}", instance.lineage));
                 scene.judges(self.name());
-                let own = self.roots.get(group).filter(|roots| !roots.is_empty());
-                let strange = own.zip(root).is_some_and(|(own, root)| !own.contains(&root));
-                let race = self.replaced.too_late_to_know(scene, *server);
-                if instance.is_primary() && strange && !race && !instance.version.starts_with('2') {
+                let instance = &fleet.servers[*server];
+                let origins = self.origins.get(group);
+                let is_foreign = origins.is_some_and(|own| !own.contains(&fleet.origin_of_data(*server)));
+                let is_race = self.replaced.too_late_to_know(scene, *server);
+                if instance.is_primary() && is_foreign && !is_race && !instance.version.starts_with('2') {
                     return Err(format!(
                         "{} has other data than the group and was promoted",
                         instance.name

@@ -1,11 +1,15 @@
-//! After the faults: every group with an eligible replica has exactly one primary, everything follows it, and all nodes
-//! agree. That everyone was told, and that no write is held back, is asked by `chain` and `paused`.
+//! Liveness. When the faults are over and an instance with recent data runs, the group has one primary, all its replicas follow that one,
+//! and all nodes agree. `chain` and `paused` check that clients know it and may write.
 
-use cfgserver_core::core::failover_planner::Elsewhere;
-use cfgserver_core::core::model::{Automatic, Group, Identity, Member, Mode};
+use cfgserver_core::core::model::{Address, Automatic, Group, Identity, Mode, Timestamp};
+use cfgserver_core::core::state::{Regions, State};
 
-use super::{Scene, nodes};
+use super::limits::Limit;
+use super::{Scene, brake, nodes};
 use crate::redis::{Index, Replica, Server};
+
+/// Data is recent if it lacks the writes of no more than this time, and its replica was connected until this long before the primary died.
+const RECENT_MS: u64 = 2_000;
 
 pub(super) fn all_is_well(scene: &dyn Scene) -> Result<(), String> {
     let state = scene.state();
@@ -18,145 +22,187 @@ pub(super) fn all_is_well(scene: &dyn Scene) -> Result<(), String> {
             return Err(format!("node {} is behind", node.id));
         }
     }
-    for group in state.groups() {
-        group_is_well(scene, group)?;
-    }
-    Ok(())
+    let mut groups = state.groups();
+    groups.try_for_each(|group| group_is_well(scene, group).map_err(|why| format!("{}: {why}", group.name)))
 }
 
-/// Some replica runs, and what is on record speaks for it.
-fn eligible(scene: &dyn Scene, group: &Group) -> bool {
-    let has_keys = group.primary_member().is_some_and(|member| member.non_empty);
-    let mut members = group.members.keys().filter_map(|address| scene.fleet().at(*address));
-    // An empty copy waits for an operator while another instance has keys.
-    let anybody_has = members.any(|index| scene.fleet().servers[index].running && scene.fleet().keys(index) > 0);
-    group.replicas().any(|(address, member)| {
-        let runs = scene.fleet().at(*address).is_some_and(|index| {
-            let instance = &scene.fleet().servers[index];
-            // *Proven data*: half a copy is no copy.
-            let copied = scene.fleet().offset(index, scene.now()) > 1;
-            // An instance that is too old for replication ids may have copied a primary that had lost its data, and from
-            // its INFO nobody can tell. While the group has keys on record an empty one waits for an operator.
-            let tells = !instance.version.starts_with('2') || !has_keys;
-            // So does one that was cut off before the keys that the primary got after a FLUSHALL.
-            let behind = has_keys && scene.fleet().misses_keys(index);
-            let has_data = copied && !behind && (tells && !anybody_has || scene.fleet().keys(index) > 0);
-            instance.running && instance.priority > 0 && has_data && trusted(group, member, instance)
-        });
-        runs && member.has_copy() && member.quarantine.is_none()
-    })
-}
-
-/// With `identity strict` a process that is not on record waits for an operator.
-fn trusted(group: &Group, member: &Member, instance: &Server) -> bool {
-    group.config.identity == Identity::Open || member.run_id.as_ref() == Some(&instance.run_id())
-}
-
-/// The primary was made a replica and still has the group's data: it can be what it was.
-fn reinstatable(scene: &dyn Scene, group: &Group, index: Index) -> bool {
-    let (instance, Some(member)) = (&scene.fleet().servers[index], group.primary_member()) else {
-        return false;
+/// The longest that a group may be kept waiting by its own settings and by the brake on flapping. `wall` is the earliest clock of a node.
+pub(crate) fn lawful_wait_ms(scene: &dyn Scene, wall: Timestamp) -> u64 {
+    let wait_ms = |group: &Group| {
+        let off_ms = group.config.automatic.left_ms(wall).unwrap_or_default();
+        let primary = scene.server_at(group.primary);
+        let is_dead = primary.is_some_and(|server| !server.running && server.host.is_none());
+        let brake_ms = if is_dead { 0 } else { brake::longest_wait_ms(group) };
+        let mut members = group.members.keys().filter_map(|address| scene.server_at(*address));
+        let may_wait = members.any(|server| server.starts > 1 && server.running);
+        let accept_ms = group.config.accept_loss_after_ms.filter(|_| may_wait);
+        off_ms + brake_ms + accept_ms.unwrap_or_default()
     };
-    let on_record = member.run_id.as_ref() == Some(&instance.run_id()) && member.quarantine.is_none();
-    let lineage = format!("{:040x}", instance.lineage);
-    let second = instance.second_lineage.map(|id| format!("{id:040x}"));
-    let related = member.lineage.as_ref().is_some_and(|known| {
-        let known = [Some(known.replid.as_ref()), known.replid2.as_deref()];
-        known
-            .iter()
-            .flatten()
-            .any(|id| *id == lineage || Some(*id) == second.as_deref())
-    });
-    let there = instance.running && !instance.is_primary() && !instance.loading(scene.now());
-    there && on_record && related && scene.fleet().keys(index) > 0
+    let state = scene.state();
+    state.groups().map(|group| wait_ms(group)).max().unwrap_or_default()
 }
 
-/// It copies the primary: its own way, through the bridge of its region, or through an instance of no group, which to the nodes is the primary under another
-/// name, whatever that one copies.
-fn follows(scene: &dyn Scene, group: &Group, mut index: Index, primary: Index) -> bool {
-    let (state, servers) = (scene.state(), &scene.fleet().servers);
-    let mut unknown = false;
-    for _ in 0..servers.len() {
-        match servers[index].replica {
-            Replica::Up { from, stalled: None } if from == primary => return true,
-            Replica::Up { from, stalled: None } => {
-                let source = servers[from].address;
-                unknown |= state.group_at(source).is_none() || group.bridges.contains(&source);
-                if !unknown {
-                    return false;
-                }
-                index = from;
-            }
-            _ => return false,
-        }
-    }
-    false
+fn running_replicas<'a>(scene: &'a dyn Scene, group: &'a Group) -> impl Iterator<Item = (Address, Index)> + 'a {
+    let replicas = group.replicas();
+    let replicas = replicas.filter_map(|(address, _)| Some((*address, scene.fleet().member(group, *address)?)));
+    replicas.filter(|(_, who)| scene.fleet().servers[*who].running)
 }
 
 fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
-    let state = scene.state();
-    let name = &group.name;
-    let Some(primary) = scene.fleet().at(group.primary) else {
-        return Err(format!("{name}: its primary is nobody"));
-    };
+    if group.config.mode == Mode::Observe || group.config.automatic == Automatic::Off {
+        return Ok(());
+    }
+    let primary = scene
+        .fleet()
+        .member(group, group.primary)
+        .ok_or("its primary is no instance")?;
     let instance = &scene.fleet().servers[primary];
-    let recorded = group.primary_member();
-    let left_to_operators = group.config.mode == Mode::Observe || group.config.automatic == Automatic::Off;
-    if left_to_operators || !recorded.is_some_and(|member| trusted(group, member, instance)) {
-        // Nothing is ordered, or an operator must vouch for the primary first; a failover ends with its own timeout.
+    if Limit::NotVouchedFor.applies(
+        scene,
+        instance.running && !is_vouched_for(group, group.primary, instance),
+    ) || Limit::StrangerAsPrimary.applies(scene, instance.is_stranger)
+    {
         return Ok(());
     }
-    if recorded.is_some_and(|member| member.quarantine.is_some()) {
-        // Another group's instance at its address is reported and never ordered (*known identity*).
-        return Ok(());
-    }
-    let serves = instance.running && instance.is_primary() && !instance.loading(scene.now());
+    let serves = instance.serves(scene.now());
     if !serves && group.config.quorum as usize > scene.state().electorate().count() {
-        // More votes are asked for than there are nodes to give them; a failover ends with its own timeout.
         return Ok(());
     }
     if group.failover.is_some() {
-        return Err(format!("{name}: a failover is open"));
+        return Err("a failover is open".to_owned());
+    }
+    let follows_outsider = instance
+        .follows
+        .is_some_and(|source| !group.members.contains_key(&source));
+    if Limit::UnknownSource.applies(scene, follows_outsider && instance.running && instance.link_up()) {
+        return Ok(());
     }
     if !serves {
-        if !eligible(scene, group) && !reinstatable(scene, group, primary) {
-            // Nobody may be promoted: that is an operator's matter.
+        let successor = successor(scene, group, primary).map(|who| &scene.fleet().servers[who].name);
+        if Limit::NoRecentCopy.applies(scene, successor.is_none()) {
             return Ok(());
         }
         let why = group.abort.as_ref().map(|abort| &abort.replicas);
-        return Err(format!("{name}: {} is no primary; passed over: {why:?}", instance.name));
+        return Err(format!(
+            "{} is no primary, and {successor:?} could be one; passed over: {why:?}",
+            instance.name
+        ));
     }
-    if group.outage.is_some() {
-        return Err(format!("{name}: an outage is open"));
+    if instance.address != group.primary {
+        return Err(format!("{} is not at {}", instance.name, group.primary));
     }
-    for (address, member) in group.replicas() {
-        let Some(index) = scene.fleet().at(*address) else {
-            continue;
-        };
-        let replica = &scene.fleet().servers[index];
-        // A stranger is reported and left alone; so is a new process of a strict group.
-        let left_alone = member.quarantine.is_some() || !trusted(group, member, replica);
-        // One that somebody has promoted in another region keeps what it has accepted, with those that follow it.
-        let is_abroad =
-            |server: &Server| Elsewhere::region(&*state, server.address) != Elsewhere::region(&*state, group.primary);
-        let followed = replica.follows.and_then(|followed| scene.server_at(followed));
-        let mut both = [Some(replica), followed].into_iter().flatten();
-        // After RESET the nodes cannot tell a promotion from a restart that lost the role. The status names the second primary.
-        let is_promoted = |server: &Server| {
-            let member = group.members.get(&server.address);
-            let forgets = server.no_config_command || server.no_config_file;
-            // Nor from an order of their own, ten minutes after they gave it up: a clock may jump that far.
-            let given_up = group.given_up.get(&server.address);
-            let is_long_ago = given_up.is_some_and(|at| state.header().now.0 >= at.0 + 10 * 60_000);
-            server.promoted_by_hand || (forgets || is_long_ago) && member.is_some_and(|member| member.promoted)
-        };
-        let left_alone = left_alone || both.any(|server| is_promoted(server) && is_abroad(server));
-        if left_alone || !replica.running || replica.home != instance.home {
-            continue;
-        }
-        if !follows(scene, group, index, primary) {
-            return Err(format!("{name}: {} does not follow {}", replica.name, instance.name));
+    if group.outage.is_some() || group.unproven {
+        return Err(format!("{} serves, and the nodes do not say so", instance.name));
+    }
+    for (address, who) in running_replicas(scene, group) {
+        let replica = &scene.fleet().servers[who];
+        let is_ours = !replica.is_stranger && replica.home == instance.home;
+        if is_ours && !follows(scene, group, who, primary) && !needs_operator(scene, group, (address, who), primary) {
+            return Err(format!("{} does not follow {}", replica.name, instance.name));
         }
     }
     Ok(())
+}
+
+/// An instance that has to take over from a primary that does not serve.
+fn successor(scene: &dyn Scene, group: &Group, primary: Index) -> Option<Index> {
+    let (fleet, lost) = (scene.fleet(), &scene.fleet().servers[primary]);
+    let is_copy = |who: Index| fleet.origin_of_data(who) == fleet.origin_of_data(primary) && !fleet.has_nothing(who);
+    let is_recent = |who: Index| {
+        let has_writes = fleet.missed_writes(who, primary).is_none_or(|missed| {
+            let is_empty = fleet.keys(who) == 0 && fleet.keys(primary) > 0;
+            missed.last - missed.first <= RECENT_MS && !is_empty
+        });
+        has_writes && is_copy(who) && fleet.in_sync_at(who) + RECENT_MS >= fleet.in_sync_at(primary)
+    };
+    // Without persistence there is nothing to wait for, unless another replica has kept the data.
+    let is_all_lost =
+        !lost.persists() && !lost.running && running_replicas(scene, group).all(|(_, who)| fleet.keys(who) == 0);
+    let mut replicas = running_replicas(scene, group).filter(|(address, who)| {
+        let server = &fleet.servers[*who];
+        let is_ours = !server.is_stranger && server.home == lost.home && is_vouched_for(group, *address, server);
+        let was_seen = group.members[address].run_id.is_some();
+        is_ours && was_seen && server.priority > 0 && (is_recent(*who) || is_all_lost)
+    });
+    // A primary that was made a replica, and has kept its data, can have its role back.
+    let was_seen = group.primary_member().is_some_and(|member| member.run_id.is_some());
+    let is_demoted = lost.running && was_seen && !lost.was_overwritten && fleet.keys(primary) > 0;
+    replicas.next().map(|(_, who)| who).or(is_demoted.then_some(primary))
+}
+
+/// With `identity strict`, only the processes that an operator has accepted are members.
+pub(super) fn is_vouched_for(group: &Group, address: Address, instance: &Server) -> bool {
+    let accepted = group.members.get(&address).and_then(|member| member.run_id.as_ref());
+    group.config.identity == Identity::Open || accepted == Some(&instance.run_id())
+}
+
+/// Whether the manual leaves a member to an operator.
+fn needs_operator(scene: &dyn Scene, group: &Group, (address, who): (Address, Index), primary: Index) -> bool {
+    let (fleet, state) = (scene.fleet(), scene.state());
+    let server = &fleet.servers[who];
+    let followed = server.follows.and_then(|source| scene.server_at(source));
+    let is_abroad = |server: &Server| region(&state, server.address) != region(&state, group.primary);
+    // After RESET, a promotion cannot be told from a restart that lost the role. Nor from a late order, after a clock has jumped.
+    let may_be_promoted = |server: &Server| {
+        let forgets_role = server.no_config_command || server.no_config_file;
+        let is_late = server.was_in_sync && nodes(scene).any(|node| node.skewed);
+        server.is_primary() && (server.promoted_by_hand || forgets_role || is_late)
+    };
+    let is_promoted_abroad = [Some(server), followed]
+        .into_iter()
+        .flatten()
+        .any(|it| is_abroad(it) && may_be_promoted(it));
+    let is_written = server.is_primary() && fleet.keys(who) > 0 && !fleet.descends_from_first_data(who);
+    let is_unknown = server
+        .follows
+        .is_some_and(|source| !group.members.contains_key(&source));
+    let has_only_keys = fleet.keys(who) > 0 && fleet.keys(primary) == 0 && !fleet.servers[primary].was_in_sync;
+    let recorded = group.members[&address].run_id.as_ref();
+    let missed_a_process = (1..server.starts.saturating_sub(1)).any(|start| Some(&server.run_id_of(start)) == recorded);
+    let mut followers = fleet
+        .servers
+        .iter()
+        .filter(|other| other.running && other.follows == Some(address));
+    let feeds_outsider = followers.any(|other| !group.members.contains_key(&other.address));
+    let limits = [
+        (Limit::NotVouchedFor, !is_vouched_for(group, address, server)),
+        (Limit::PromotedAbroad, is_promoted_abroad),
+        (
+            Limit::NeverSeenAsReplica,
+            server.is_primary() && group.members[&address].run_id.is_none(),
+        ),
+        (Limit::WrittenBeforeRepair, is_written && !server.was_in_sync),
+        (Limit::UnknownSource, is_unknown && !server.was_in_sync),
+        (Limit::RestartedUnseen, server.is_primary() && missed_a_process),
+        (Limit::UnknownSource, server.is_primary() && feeds_outsider),
+        (
+            Limit::AfterRestore,
+            server.is_primary() && server.starts > 1 && state.header().generation > 0,
+        ),
+        (Limit::OnlyKeys, has_only_keys),
+    ];
+    limits.into_iter().any(|(limit, applies)| limit.applies(scene, applies))
+}
+
+fn region(state: &State, address: Address) -> Option<&str> {
+    Regions::of(state).map(|regions| regions.of_ip(address.ip))
+}
+
+/// Whether an instance copies the primary: directly, through the bridge of its region, or through an instance of no group, which to the
+/// nodes is the primary under another address.
+fn follows(scene: &dyn Scene, group: &Group, mut who: Index, primary: Index) -> bool {
+    let (state, servers) = (scene.state(), &scene.fleet().servers);
+    let mut is_relayed = false;
+    for _ in 0..servers.len() {
+        let Replica::Up { from, stalled: None } = servers[who].replica else {
+            return false;
+        };
+        let source = servers[from].address;
+        is_relayed |= state.group_at(source).is_none() || group.bridges.contains(&source);
+        if from == primary || !is_relayed {
+            return from == primary;
+        }
+        who = from;
+    }
+    false
 }

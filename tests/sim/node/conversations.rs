@@ -307,6 +307,7 @@ impl Node {
                 seen: self.seen.0.clone(),
                 now: Instant(core.now),
                 times,
+                dns: core.fleet.dns(),
             });
         }
     }

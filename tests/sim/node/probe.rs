@@ -130,6 +130,10 @@ impl Probe {
                 connection.info_free_at = at;
                 core.push(at, Event::InfoAsked(link));
             }
+            Request::SavePoints if !core.fleet.servers[server].no_config_command => {
+                let points = if core.fleet.servers[server].saves { "3600 1" } else { "" };
+                core.after(core.settings.delay_ms.1, link.answered(ProbeAnswer::SavePoints(points)));
+            }
             // Nothing here depends on the answers to the others.
             _ => {}
         }
@@ -229,6 +233,14 @@ impl Node {
         };
         let reply = match answer {
             ProbeAnswer::Info(facts) => return self.probe_turn(core, (id, address), Happening::Informed(slot, facts)),
+            ProbeAnswer::SavePoints(points) => {
+                let reply = Reply::Array(vec![Reply::bulk("save"), Reply::bulk(points)]);
+                return self.probe_turn(
+                    core,
+                    (id, address),
+                    Happening::Answered(slot, Request::SavePoints, &reply),
+                );
+            }
             ProbeAnswer::Ping(PingAnswer::Busy) => Reply::error("LOADING Redis is loading the dataset in memory"),
             ProbeAnswer::Ping(_) => Reply::Simple("PONG".into()),
         };

@@ -82,6 +82,11 @@ impl Fleet {
                 self.become_primary(who, now);
                 Answer::OK
             }
+            ["SLAVEOF", host, _] if self.named(host).is_some() => {
+                let primary = self.servers[self.named(host).unwrap()].address;
+                self.become_replica(who, primary, true, now);
+                Answer::OK
+            }
             ["SLAVEOF", ip, port] => match named_primary(ip, port) {
                 Ok(primary) => {
                     self.become_replica(who, primary, true, now);
@@ -165,7 +170,8 @@ impl Fleet {
         let server = &self.servers[who];
         let appends = if server.appends { "yes" } else { "no" };
         let default = match name {
-            "save" => "3600 1",
+            "save" if server.saves => "3600 1",
+            "save" => "",
             "appendonly" => appends,
             "min-slaves-to-write" | "maxmemory" | "timeout" => "0",
             "min-slaves-max-lag" => "10",

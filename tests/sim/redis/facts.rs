@@ -38,7 +38,9 @@ impl Fleet {
             self.parsed.resize_with(self.servers.len(), || None);
         }
         let facts = match self.parsed[who].take() {
-            Some(known) if known.shape == shape => self.renumbered(who, known.facts, now),
+            Some(known) if known.shape == shape && self.servers[who].host.is_none() => {
+                self.renumbered(who, known.facts, now)
+            }
             _ => Arc::new(self.read(who, now)),
         };
         self.parsed[who] = Some(Parsed {
@@ -81,17 +83,18 @@ impl Fleet {
         } else {
             Some(0)
         };
-        let keys = if server.loading(now) { 0 } else { self.keys(who) };
+        let (keys, changes) = self.keys_shown(who, now);
+        let (keys, volatile_keys) = (keys.count(), keys.volatile);
         let uptime_s = now.saturating_sub(server.started_at) / 1_000;
         let loaded = match facts.loaded {
-            Loaded::AtLeast(_) => Loaded::AtLeast(keys.saturating_sub(keys.abs_diff(server.loaded_keys))),
+            Loaded::AtLeast(_) => Loaded::AtLeast(keys.saturating_sub(changes)),
             loaded => loaded,
         };
         let mut offsets = self.copies(who).map(|(other, ..)| self.offset(other, now));
         let same = facts.primary_offset == offset
             && facts.replica_offset == replica_offset
             && facts.primary_link_down_ms == down_ms
-            && (facts.keys, facts.loaded) == (keys, loaded)
+            && (facts.keys, facts.volatile_keys, facts.loaded) == (keys, volatile_keys, loaded)
             && facts.uptime_s == uptime_s
             && facts.replicas.iter().all(|line| offsets.next() == Some(line.offset));
         if !same {
@@ -99,7 +102,7 @@ impl Fleet {
             facts.primary_offset = offset;
             facts.replica_offset = replica_offset;
             facts.primary_link_down_ms = down_ms;
-            (facts.keys, facts.loaded) = (keys, loaded);
+            (facts.keys, facts.volatile_keys, facts.loaded) = (keys, volatile_keys, loaded);
             facts.uptime_s = uptime_s;
             for (line, (other, ..)) in facts.replicas.iter_mut().zip(self.copies(who)) {
                 line.offset = self.offset(other, now);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Fleet, Index, Replica, Server};
+use super::{Fleet, Index, Keys, Replica, Server};
 
 impl Fleet {
     /// The sections that cfgserver reads, in the layout of Redis 7.0; older ones lack some lines.
@@ -16,17 +16,13 @@ impl Fleet {
             "# Server\r\nredis_version:{}\r\nrun_id:{}\r\ntcp_port:{}\r\nuptime_in_seconds:{uptime}\r\n\r\n\
              # Persistence\r\nloading:{}\r\naof_enabled:{}\r\n",
             server.version,
-            server.run_id_text(),
+            server.run_id().as_str(),
             server.address.port,
             u8::from(loading),
             u8::from(server.appends),
         );
-        let keys = if loading { 0 } else { self.keys(who) };
-        _ = write!(
-            text,
-            "rdb_changes_since_last_save:{}\r\n",
-            keys.abs_diff(server.loaded_keys)
-        );
+        let (keys, changes) = self.keys_shown(who, now);
+        _ = write!(text, "rdb_changes_since_last_save:{changes}\r\n");
         if server.appends {
             _ = write!(text, "aof_base_size:{}\r\n", if server.found_file { 89 } else { 0 });
         }
@@ -59,10 +55,21 @@ impl Fleet {
             _ = write!(text, "master_failover_state:{state}\r\n");
         }
         _ = write!(text, "master_repl_offset:{offset}\r\n\r\n# Keyspace\r\n");
-        if keys > 0 {
-            _ = write!(text, "db0:keys={keys},expires=0,avg_ttl=0\r\n");
+        if keys.count() > 0 {
+            let (count, volatile) = (keys.count(), keys.volatile);
+            _ = write!(text, "db0:keys={count},expires={volatile},avg_ttl=0\r\n");
         }
         text
+    }
+
+    /// The keys, and the number of changes since they were loaded.
+    pub(super) fn keys_shown(&self, who: Index, now: u64) -> (Keys, u64) {
+        let server = &self.servers[who];
+        let keys = match server.loading(now) {
+            true => Keys::default(),
+            false => self.key_counts(who),
+        };
+        (keys, keys.count().abs_diff(server.loaded_keys).max(server.changes))
     }
 
     fn replica_lines(&self, who: Index, now: u64, text: &mut String) {
@@ -75,7 +82,7 @@ impl Fleet {
             text,
             "role:slave\r\nmaster_host:{}\r\nmaster_port:{}\r\nmaster_link_status:{}\r\nmaster_last_io_seconds_ago:{}\r\n\
              master_sync_in_progress:{}\r\nslave_repl_offset:{offset}\r\n",
-            primary.ip,
+            self.host_text(primary),
             primary.port,
             if up { "up" } else { "down" },
             if up { 1 } else { -1 },
@@ -97,7 +104,7 @@ impl Fleet {
     fn lines_of_replicas(&self, who: Index, now: u64, text: &mut String) {
         for (count, (other, _, state)) in self.copies(who).enumerate() {
             let (ip, port, offset) = (
-                self.servers[other].address.ip,
+                self.host_text(self.servers[other].address),
                 self.servers[other].address.port,
                 self.offset(other, now),
             );

@@ -90,7 +90,7 @@ impl Fleet {
     pub(super) fn forget(&mut self, who: Index, now: u64) {
         self.drop_replicas(who, now);
         let server = &mut self.servers[who];
-        (server.replica, server.offset, server.keys) = (Replica::Down, 0, 0);
+        (server.replica, server.offset) = (Replica::Down, 0);
         server.generation += 1;
         let keeping = self.keeping(who);
         *keeping = Keeping {

@@ -1,25 +1,134 @@
 //! Every acknowledged write, and which instances hold it. Oracles judge data by this, and not by what the nodes conclude.
 
-use super::{Fleet, Index};
+use std::collections::BTreeMap;
 
-/// A write, by the stream and the offset at which it ends.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Acknowledged {
+use super::{Fleet, Index, Keys, Replica};
+
+/// A replication stream, and an offset in it.
+pub(super) type Position = (u32, u64);
+
+/// The keys of a stream from an offset on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Content {
+    pub(super) offset: u64,
     pub(super) at: u64,
-    pub(super) end: (u32, u64),
+    pub(super) keys: Keys,
+}
+
+/// When the first and the last of some writes were acknowledged.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    /// By stream, in the order of the offsets.
+    contents: BTreeMap<u32, Vec<Content>>,
+    /// When each write was acknowledged, and where it ends.
+    writes: Vec<(u64, Position)>,
+}
+
+impl Ledger {
+    /// Records a change of the keys that no client has made.
+    pub(super) fn set(&mut self, stream: u32, content: Content) {
+        self.contents.entry(stream).or_default().push(content);
+    }
+
+    pub(super) fn acknowledge(&mut self, stream: u32, content: Content) {
+        self.set(stream, content);
+        self.writes.push((content.at, (stream, content.offset)));
+    }
 }
 
 impl Fleet {
-    fn holds(&self, who: Index, write: &Acknowledged) -> bool {
-        let end = (self.servers[who].lineage, self.offset(who, self.now));
-        self.lineages.common(end, write.end) >= write.end.1
+    /// A new stream that starts with these keys.
+    pub(crate) fn new_data_set(&mut self, lasting: u64) -> u32 {
+        let stream = self.lineages.fresh();
+        let keys = Keys { lasting, volatile: 0 };
+        self.ledger.set(stream, Content { offset: 1, at: 0, keys });
+        stream
     }
 
-    /// When the first and the last write were acknowledged that `holder` has, in memory or on its disk, and `who` lacks.
-    pub(crate) fn missed_writes(&self, who: Index, holder: Index) -> Option<(u64, u64)> {
-        let is_missed = |write: &&Acknowledged| self.holds(holder, write) && !self.holds(who, write);
-        let mut missed = self.writes.iter().filter(is_missed).map(|write| write.at);
-        let first = missed.next()?;
-        Some((first, missed.next_back().unwrap_or(first)))
+    /// The end of the data that an instance has in memory or, if it is stopped, on its disk.
+    fn position(&self, who: Index) -> Position {
+        match self.servers[who].replica {
+            Replica::Loading { .. } => (self.servers[who].lineage, 0),
+            _ => (self.servers[who].lineage, self.offset(who, self.now)),
+        }
+    }
+
+    pub(super) fn content_at(&self, end: Position) -> Content {
+        let last = self.lineages.ancestry(end).find_map(|(stream, offset)| {
+            let contents = self.ledger.contents.get(&stream)?;
+            contents[..contents.partition_point(|content| content.offset <= offset)].last()
+        });
+        last.copied().unwrap_or_default()
+    }
+
+    pub(crate) fn key_counts(&self, who: Index) -> Keys {
+        self.content_at(self.position(who)).keys
+    }
+
+    pub(crate) fn keys(&self, who: Index) -> u64 {
+        self.key_counts(who).count()
+    }
+
+    /// Whether an instance has no keys because its data began without any, and no client has written to it.
+    pub(crate) fn has_nothing(&self, who: Index) -> bool {
+        self.content_at(self.position(who)).offset == 0
+    }
+
+    /// When the keys that an instance has were written last.
+    pub(crate) fn changed_at(&self, who: Index) -> u64 {
+        self.content_at(self.position(who)).at
+    }
+
+    /// The first stream of an instance's history. Data with another origin is unrelated.
+    pub(crate) fn origin_of_data(&self, who: Index) -> u32 {
+        let first = self.lineages.ancestry(self.position(who)).last();
+        first.map_or(0, |(stream, _)| stream)
+    }
+
+    /// Whether the data of an instance goes back to keys that were there when the world began.
+    pub(crate) fn descends_from_first_data(&self, who: Index) -> bool {
+        self.content_at((self.origin_of_data(who), 1)).keys.count() > 0
+    }
+
+    /// The last moment at which an instance was a master that served, or a replica that received the stream.
+    pub(crate) fn in_sync_at(&self, who: Index) -> u64 {
+        let server = &self.servers[who];
+        match server.replica {
+            Replica::Up { from, stalled } => stalled.unwrap_or(self.now).min(self.in_sync_at(from)),
+            _ if server.serves(self.now) => self.now,
+            _ => server.in_sync_at,
+        }
+    }
+
+    fn holds(&self, end: Position, write: Position) -> bool {
+        self.lineages.common(end, write) >= write.1
+    }
+
+    /// The writes that `holder` has, and none of `others`.
+    fn writes_only_on(&self, holder: Index, others: impl Iterator<Item = Index>) -> Option<Span> {
+        let (own, others): (_, Vec<_>) = (self.position(holder), others.map(|who| self.position(who)).collect());
+        let is_only_here = |write| self.holds(own, write) && !others.iter().any(|end| self.holds(*end, write));
+        let writes = self.ledger.writes.iter().filter(|(_, write)| is_only_here(*write));
+        let mut times = writes.map(|(at, _)| *at);
+        let first = times.next()?;
+        let last = times.next_back().unwrap_or(first);
+        Some(Span { first, last })
+    }
+
+    /// The writes that `holder` has and `who` lacks.
+    pub(crate) fn missed_writes(&self, who: Index, holder: Index) -> Option<Span> {
+        self.writes_only_on(holder, std::iter::once(who))
+    }
+
+    /// The writes of which an instance has the last copy.
+    pub(super) fn last_copies(&self, holder: Index) -> Option<Span> {
+        let is_other = |who: &Index| *who != holder && self.servers[*who].keeps.is_none();
+        self.writes_only_on(holder, (0..self.servers.len()).filter(is_other))
     }
 }

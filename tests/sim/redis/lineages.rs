@@ -14,28 +14,24 @@ impl Lineages {
 
     /// The stream from which a replication id came, as INFO shows it.
     pub(crate) fn root(&self, replid: &str) -> Option<u32> {
-        let mut id = u32::from_str_radix(replid, 16).ok()?;
-        while let Some((parent, _)) = self.parents.get(id as usize - 1).copied()? {
-            id = parent;
-        }
-        Some(id)
+        let id = u32::from_str_radix(replid, 16).ok()?;
+        self.ancestry((id, 0)).last().map(|(root, _)| root)
     }
 
-    /// Which stream another branched off, and where.
-    pub(super) fn parent(&self, id: u32) -> Option<(u32, u64)> {
-        self.parents.get(id as usize - 1).copied().flatten()
+    /// A position, and then the end of what it has of each earlier stream.
+    pub(super) fn ancestry(&self, end: (u32, u64)) -> impl Iterator<Item = (u32, u64)> {
+        // An instance that came back with less has no more of the earlier streams either.
+        let before = |(id, offset): &(u32, u64)| self.parents[*id as usize - 1].map(|(of, at)| (of, at.min(*offset)));
+        std::iter::successors(Some(end), before)
     }
 
     /// Up to which offset two instances have the same history, each given by its stream and how much it has of that.
     pub(super) fn common(&self, one: (u32, u64), other: (u32, u64)) -> u64 {
-        // Whoever came back with less has no more of the earlier streams either.
-        let before = |(id, offset): &(u32, u64)| self.parent(*id).map(|(of, at)| (of, at.min(*offset)));
-        let parts = |end| std::iter::successors(Some(end), before);
         let shared = |(id, offset): (u32, u64)| {
-            let mut others = parts(other);
+            let mut others = self.ancestry(other);
             others.find(|(its, _)| *its == id).map(|(_, its)| its.min(offset))
         };
-        parts(one).find_map(shared).unwrap_or(0)
+        self.ancestry(one).find_map(shared).unwrap_or(0)
     }
 
     pub(super) fn branch(&mut self, of: u32, at: u64) -> u32 {

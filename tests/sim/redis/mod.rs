@@ -10,13 +10,17 @@ mod keeping;
 mod keys;
 mod ledger;
 mod lineages;
+mod names;
 mod process;
 mod replication;
 mod server;
+mod workload;
 
 pub(crate) use keeping::{Continued, Keeping};
+pub(crate) use ledger::Span;
 pub(crate) use lineages::Lineages;
 pub(crate) use server::{Conn, ConnName, Owner, Replica, Server};
+pub(crate) use workload::{Keys, Workload};
 
 use std::collections::BTreeMap;
 
@@ -69,33 +73,16 @@ pub(crate) struct Fleet {
     pub(crate) continued: Vec<Continued>,
     /// What was reached.
     pub(crate) marks: Vec<&'static str>,
-    /// Parts of streams in which there are no keys: FLUSHALL came, and nothing was written yet.
-    pub(crate) emptied: Vec<Emptied>,
+    pub(crate) workload: Workload,
     /// Keys that requests have deleted, and that were not looked at yet.
     pub(crate) deleted: Vec<usize>,
     /// Writes of single keys, oldest first.
     key_writes: Vec<keys::KeyWrite>,
-    /// Every write that a client was told is done.
-    writes: Vec<ledger::Acknowledged>,
+    ledger: ledger::Ledger,
     /// The present, for those.
     pub(crate) now: u64,
     /// What was parsed last of each.
     parsed: Vec<Option<facts::Parsed>>,
-}
-
-/// A part of a stream: from that offset on, to before this one.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Emptied {
-    pub(crate) lineage: u32,
-    pub(crate) from: u64,
-    pub(crate) to: u64,
-}
-
-impl Emptied {
-    /// Who has so much of the stream is in this part of it.
-    fn covers(&self, lineage: u32, offset: u64) -> bool {
-        self.lineage == lineage && self.from <= offset && offset < self.to
-    }
 }
 
 /// An instance threw its data away to copy another's.
@@ -105,8 +92,12 @@ pub(crate) struct Overwritten {
     pub(crate) source: Index,
     /// It had keys.
     pub(crate) had_keys: bool,
-    /// What it copies has keys.
+    /// What it copies has keys, or had them until clients deleted them.
     pub(crate) source_has_keys: bool,
+    /// The acknowledged writes that no other instance has.
+    pub(crate) last_copies: Option<Span>,
+    /// Its INFO showed how much of which replication stream it had.
+    pub(crate) showed_position: bool,
     /// It copies because an order of cfgserver said so.
     pub(crate) ordered: bool,
 }

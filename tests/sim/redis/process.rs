@@ -1,6 +1,12 @@
 //! An instance's process ends, and another begins: what is kept on disk, and what nobody knows any more.
 
+use cfgserver_core::core::model::Address;
+
+use super::ledger::Content;
 use super::{Fleet, Index, Replica};
+
+/// Far more than a group ever has. Without a history, nothing else tells an unrelated server from a member.
+const STRANGER_KEYS: u64 = 100_000;
 
 impl Fleet {
     /// The process ends.
@@ -12,10 +18,15 @@ impl Fleet {
         self.drop_replicas(who, now);
         self.freeze(who, now);
         if matches!(self.servers[who].replica, Replica::Loading { .. }) {
-            self.servers[who].keys = 0;
             self.servers[who].offset = 0;
         }
         let server = &mut self.servers[who];
+        if server.loading_until > now {
+            server.lineage = server.loaded_lineage;
+        }
+        if !server.persists() {
+            (server.lineage, server.offset) = server.last_full_sync.unwrap_or((server.lineage, 0));
+        }
         server.running = false;
         server.stopped_at = now;
         server.hung_until = 0;
@@ -32,8 +43,8 @@ impl Fleet {
     /// What a stopped instance has on its disk is a snapshot from so many bytes before its end.
     pub(crate) fn keep_old_snapshot(&mut self, who: Index, bytes: u64) {
         let server = &mut self.servers[who];
-        if !server.appends && !server.running {
-            server.offset = server.offset.saturating_sub(bytes).max(2);
+        if server.saves && !server.appends && !server.running {
+            server.offset = server.offset.saturating_sub(bytes).max(server.offset.min(2));
         }
     }
 
@@ -46,16 +57,21 @@ impl Fleet {
             return self.start_keeper(who, keeps_data, now);
         }
         let (lineage, offset) = (self.servers[who].lineage, self.servers[who].offset);
-        let fresh = if keeps_data {
-            let branch = self.lineages.branch(lineage, offset);
-            self.inherit_emptiness(lineage, offset, branch);
-            branch
-        } else {
-            self.lineages.fresh()
+        let keeps_data = keeps_data && (self.servers[who].persists() || self.servers[who].last_full_sync.is_some());
+        let fresh = match keeps_data {
+            true => self.lineages.branch(lineage, offset),
+            false => self.lineages.fresh(),
         };
+        let saved = self.content_at((lineage, offset));
+        if keeps_data && saved.keys.volatile > 0 && self.servers[who].saved_follows.is_none() {
+            // A master does not load keys that have expired. A replica keeps them until its primary deletes them.
+            let keys = saved.keys.aged(now - saved.at);
+            self.ledger.set(fresh, Content { offset, at: now, keys });
+        }
         let server = &mut self.servers[who];
         server.running = true;
-        server.found_file = keeps_data;
+        (server.found_file, server.loaded_lineage) = (keeps_data, lineage);
+        (server.was_in_sync, server.changes) = (false, 0);
         server.starts += 1;
         server.started_at = now;
         server.follows = server.saved_follows;
@@ -66,8 +82,7 @@ impl Fleet {
             server.loading_until = now + load_ms;
             if server.follows.is_none() {
                 // A primary's stream begins anew; from Redis 7 on it remembers where it came from.
-                let knows = server.version.starts_with('7') && !server.appends;
-                server.second_lineage = knows.then_some(server.lineage);
+                server.second_lineage = server.shows_origin().then_some(server.lineage);
                 server.second_offset = server.offset;
                 server.lineage = fresh;
             } else {
@@ -79,17 +94,32 @@ impl Fleet {
                 }
             }
         } else {
-            server.keys = 0;
+            server.last_full_sync = None;
             server.offset = 0;
             server.place_lost = false;
             server.second_lineage = None;
             server.lineage = fresh;
         }
-        server.loaded_keys = server.keys;
         // A snapshot has the place in the stream, which a primary reads from Redis 7 on.
         server.has_backlog = server.follows.is_none() && server.second_lineage.is_some();
         let ready = server.loading_until;
+        self.servers[who].loaded_keys = self.keys(who);
         self.plan(who, ready + 1);
+    }
+
+    /// Puts other data on the disk of a stopped instance: a copy of `source`, or keys that no instance has.
+    pub(crate) fn replace_with_stranger(&mut self, who: Index, source: Option<Index>, follows: Option<Address>) {
+        let (lineage, offset, home) = match source {
+            Some(source) => {
+                let server = &self.servers[source];
+                (server.lineage, self.offset(source, self.now), server.home)
+            }
+            None => (self.new_data_set(STRANGER_KEYS), 500_000, None),
+        };
+        let server = &mut self.servers[who];
+        (server.lineage, server.second_lineage, server.offset) = (lineage, None, offset);
+        server.last_full_sync = Some((lineage, offset));
+        (server.home, server.is_stranger, server.saved_follows) = (home, true, follows);
     }
 
     fn start_keeper(&mut self, who: Index, keeps_data: bool, now: u64) {

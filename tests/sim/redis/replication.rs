@@ -2,14 +2,16 @@
 
 use cfgserver_node::redis::Answer;
 
-use super::ledger::Acknowledged;
+use super::ledger::Content;
 use super::server::Copied;
-use super::{Emptied, Fleet, Index, Overwritten, Replica};
+use super::{Fleet, Index, Keys, Overwritten, Replica};
 
 /// How often a replica without a link tries again.
 const RETRY_MS: u64 = 1_000;
 /// A replica that hears nothing for this long gives its link up.
 const REPL_TIMEOUT_MS: u64 = 10_000;
+/// The size of a new key in the stream.
+const KEY_BYTES: u64 = 30;
 /// What is remembered of a primary's writes.
 const WRITTEN_MAX: usize = 256;
 
@@ -50,102 +52,44 @@ impl Fleet {
         }
     }
 
-    pub(crate) fn keys(&self, who: Index) -> u64 {
-        if !self.emptied.is_empty() && self.is_emptied(who) {
-            return 0;
-        }
-        self.keys_of_stream(who)
-    }
-
-    /// The keys of what it copies, but for those that a FLUSHALL deleted: that may not have come as far as this yet.
-    fn keys_of_stream(&self, who: Index) -> u64 {
-        match self.servers[who].replica {
-            Replica::Up { from, .. } => self.keys_of_stream(from),
-            Replica::Loading { .. } => 0,
-            _ => self.servers[who].keys,
-        }
-    }
-
-    /// What it has of its stream ends where a FLUSHALL left nothing.
-    pub(crate) fn is_emptied(&self, who: Index) -> bool {
-        let (lineage, offset) = (self.servers[who].lineage, self.offset(who, self.now));
-        let mut parts = self.emptied.iter();
-        parts.any(|part| part.covers(lineage, offset))
-    }
-
-    /// It has all of a FLUSHALL, and nothing of what was written afterwards to its stream, or to the one that its stream
-    /// branched off.
-    pub(crate) fn misses_keys(&self, who: Index) -> bool {
-        let mut at = Some((self.servers[who].lineage, self.offset(who, self.now)));
-        while let Some((lineage, offset)) = at {
-            match self.emptied.iter().find(|part| part.covers(lineage, offset)) {
-                Some(part) if part.to < u64::MAX => return true,
-                Some(_) => at = self.lineages.parent(lineage),
-                None => return false,
-            }
-        }
-        false
-    }
-
-    /// A stream branches off another where that had no keys: it has none either, until something is written to it.
-    pub(super) fn inherit_emptiness(&mut self, from: u32, offset: u64, to: u32) {
-        let mut parts = self.emptied.iter();
-        if parts.any(|part| part.covers(from, offset)) {
-            self.emptied.push(Emptied {
-                lineage: to,
-                from: offset,
-                to: u64::MAX,
-            });
-        }
-    }
-
     /// FLUSHALL: nothing is there until something is written again.
     pub(crate) fn flush(&mut self, who: Index, now: u64) -> bool {
-        let before = self.offset(who, now);
-        if !self.write(who, 60, now) {
-            return false;
-        }
-        self.emptied.push(Emptied {
-            lineage: self.servers[who].lineage,
-            from: before + 60,
-            to: u64::MAX,
-        });
-        true
+        self.change_keys(who, 60, now, |_| Keys::default())
     }
 
     /// A client writes; false when it is told to go elsewhere, or waits.
     pub(crate) fn write(&mut self, who: Index, bytes: u64, now: u64) -> bool {
-        let offset = self.offset(who, now);
-        let server = &mut self.servers[who];
+        let workload = self.workload;
+        self.change_keys(who, bytes, now, |keys| workload.apply(keys, bytes))
+    }
+
+    fn change_keys(&mut self, who: Index, bytes: u64, now: u64, change: impl FnOnce(Keys) -> Keys) -> bool {
+        let (server, offset) = (&self.servers[who], self.offset(who, now));
         let takes = server.alive() && !server.hung(now) && !server.loading(now) && server.is_primary();
         if !takes || server.paused_until > now || server.failing_over.is_some() {
             return false;
         }
-        server.keys = server.keys.max(1);
-        let lineage = server.lineage;
-        let parts = self.emptied.iter_mut();
-        let open = parts.filter(|part| part.lineage == lineage && part.to == u64::MAX);
-        open.for_each(|part| part.to = (offset + bytes).max(part.from + 1));
+        let before = self.content_at((server.lineage, offset));
+        let keys = change(before.keys.aged(now - before.at));
+        let added = keys.count().saturating_sub(before.keys.count());
+        let offset = offset + bytes + added.saturating_sub(1) * KEY_BYTES;
+        self.ledger
+            .acknowledge(server.lineage, Content { offset, at: now, keys });
         let server = &mut self.servers[who];
+        server.changes += keys.count().abs_diff(before.keys.count()).max(1);
         if server.written.len() == WRITTEN_MAX {
             server.offset = server.written[WRITTEN_MAX / 2 - 1].1;
             server.written.drain(..WRITTEN_MAX / 2);
         }
-        server.written.push((now, offset + bytes));
-        self.writes.push(Acknowledged {
-            at: now,
-            end: (lineage, offset + bytes),
-        });
+        server.written.push((now, offset));
         true
     }
 
     /// What it has now is what it has: a link is lost, or a role changes.
     pub(super) fn freeze(&mut self, who: Index, now: u64) {
-        let (offset, keys) = (self.offset(who, now), self.keys(who));
-        let server = &mut self.servers[who];
-        server.offset = offset;
-        server.keys = keys;
-        server.written.clear();
+        self.servers[who].in_sync_at = self.in_sync_at(who);
+        self.servers[who].offset = self.offset(who, now);
+        self.servers[who].written.clear();
     }
 
     pub(crate) fn lose_link(&mut self, who: Index, now: u64, retry_ms: u64) {
@@ -156,7 +100,6 @@ impl Fleet {
         }
         if matches!(server.replica, Replica::Loading { .. }) {
             // Half a copy is worth nothing.
-            server.keys = 0;
             server.offset = 0;
         }
         // Redis before 7.0 forgets its place when a new copy begins, and keeps the old one until the new one is there.
@@ -283,7 +226,6 @@ impl Fleet {
         }
         let (lineage, offset) = (self.servers[who].lineage, self.offset(who, now));
         let branch = self.lineages.branch(lineage, offset);
-        self.inherit_emptiness(lineage, offset, branch);
         let server = &mut self.servers[who];
         (server.has_backlog, server.lineage, server.second_lineage) = (true, branch, None);
     }
@@ -319,6 +261,7 @@ impl Fleet {
         }
         server.place_lost = false;
         server.has_backlog = true;
+        server.was_in_sync = true;
         server.replica = Replica::Up { from, stalled: None };
         server.generation += 1;
         server.link_lost_at = None;
@@ -352,8 +295,9 @@ impl Fleet {
             who,
             source: self.origin(from),
             had_keys: self.keys(who) > 0,
-            // What was deleted is not lost.
-            source_has_keys: self.keys(from) > 0 || self.is_emptied(from),
+            source_has_keys: !self.has_nothing(self.origin(from)),
+            last_copies: self.last_copies(who),
+            showed_position: !self.servers[who].place_lost && !self.servers[who].version.starts_with('2'),
             ordered: self.servers[who].ordered_to_follow,
         };
         self.overwritten.push(overwritten);
@@ -362,6 +306,7 @@ impl Fleet {
         let copy = self.copied(from, now);
         let server = &mut self.servers[who];
         server.replica = Replica::Loading { from, copy };
+        server.was_overwritten = true;
         let load_ms = server.load_ms;
         self.plan(who, now + load_ms);
     }
@@ -373,7 +318,6 @@ impl Fleet {
             home: self.servers[self.origin(from)].home,
             lineage: source.lineage,
             offset: self.offset(from, now),
-            keys: self.keys(from),
         }
     }
 
@@ -382,10 +326,12 @@ impl Fleet {
         let newest = self.copied(from, now);
         let goes_on = newest.starts == copy.starts && self.serves(from, who, now);
         let copy = if goes_on { newest } else { copy };
+        let keys = self.content_at((copy.lineage, copy.offset)).keys.count();
         let server = &mut self.servers[who];
         server.offset = copy.offset;
-        server.keys = copy.keys;
-        (server.loaded_keys, server.found_file) = (copy.keys, true);
+        (server.loaded_keys, server.changes, server.found_file) = (keys, 0, true);
+        server.last_full_sync = Some((copy.lineage, copy.offset));
+        server.is_stranger &= copy.home == server.home && !server.ordered_to_follow;
         server.lineage = copy.lineage;
         server.second_lineage = None;
         server.home = copy.home;
@@ -393,7 +339,7 @@ impl Fleet {
             self.servers[who].replica = Replica::Up { from, stalled: None };
             self.lose_link(who, now, RETRY_MS);
             // Not what its source has now: that may be another process.
-            self.servers[who].keys = copy.keys;
+            self.servers[who].offset = copy.offset;
             return;
         }
         self.stream(who, from);
@@ -410,9 +356,9 @@ impl Fleet {
         self.freeze(who, now);
         let (lineage, offset) = (self.servers[who].lineage, self.servers[who].offset);
         let branch = self.lineages.branch(lineage, offset);
-        self.inherit_emptiness(lineage, offset, branch);
         let server = &mut self.servers[who];
         server.follows = None;
+        server.was_overwritten = false;
         server.ordered_to_follow = false;
         server.replica = Replica::Down;
         server.link_lost_at = server.link_lost_at.or(Some(now));

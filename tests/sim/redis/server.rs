@@ -11,6 +11,12 @@ use super::{Index, Keeping};
 pub(crate) struct Server {
     pub(crate) name: String,
     pub(crate) address: Address,
+    /// The address at which it began.
+    pub(crate) first_address: Address,
+    /// The name that it announces, and by which its replicas follow it.
+    pub(crate) host: Option<String>,
+    /// An unrelated server has taken the address, and still has its own data.
+    pub(crate) is_stranger: bool,
     /// The group whose data it is meant to hold; `None`: a stranger at a reused address.
     pub(crate) home: Option<usize>,
     pub(crate) version: &'static str,
@@ -43,18 +49,30 @@ pub(crate) struct Server {
     pub(crate) load_ms: u64,
     /// Its data is in an append-only file, which knows nothing of streams.
     pub(crate) appends: bool,
+    /// It has save points. Without them and an append-only file, it persists nothing.
+    pub(crate) saves: bool,
+    /// The stream and the offset of the snapshot that its last full sync left on its disk.
+    pub(crate) last_full_sync: Option<(u32, u64)>,
+    /// This process has been a replica with a complete copy.
+    pub(crate) was_in_sync: bool,
+    /// Its data was replaced by a full sync since it was last made a master.
+    pub(crate) was_overwritten: bool,
+    /// See [`Fleet::in_sync_at`](super::Fleet::in_sync_at).
+    pub(super) in_sync_at: u64,
     /// This process has loaded a file, or written one with a full copy.
     pub(crate) found_file: bool,
     /// Which stream it has, and how much of it; while a link is up it has more.
     pub(crate) lineage: u32,
     pub(crate) second_lineage: Option<u32>,
+    /// The stream of the file that this process started with. The file stays as it is while it is being loaded.
+    pub(super) loaded_lineage: u32,
     /// It keeps a part of its stream for replicas. The first replica of a primary without one gets a new stream.
     pub(crate) has_backlog: bool,
     pub(crate) second_offset: u64,
     pub(crate) offset: u64,
-    pub(crate) keys: u64,
-    /// How many it loaded last.
+    /// How many keys it loaded last, and how many its clients have changed since.
     pub(crate) loaded_keys: u64,
+    pub(crate) changes: u64,
     /// It does not know its place in the stream any more, only its data.
     pub(crate) place_lost: bool,
     /// What it wrote as a primary, and when.
@@ -93,7 +111,6 @@ pub(crate) struct Copied {
     pub(crate) home: Option<usize>,
     pub(crate) lineage: u32,
     pub(crate) offset: u64,
-    pub(crate) keys: u64,
 }
 
 /// A connection, as the instance knows it.
@@ -130,6 +147,9 @@ impl Server {
         Self {
             name,
             address,
+            first_address: address,
+            host: None,
+            is_stranger: false,
             home,
             version: "7.0.15",
             host_up: true,
@@ -154,13 +174,19 @@ impl Server {
             sync_ms: 200,
             load_ms: 20,
             appends: false,
+            saves: true,
+            last_full_sync: None,
+            was_in_sync: true,
+            was_overwritten: false,
+            in_sync_at: 0,
             lineage,
             second_lineage: None,
+            loaded_lineage: lineage,
             has_backlog: true,
             second_offset: 0,
             offset: 0,
-            keys: 0,
             loaded_keys: 0,
+            changes: 0,
             place_lost: false,
             written: Vec::new(),
             conns: BTreeMap::new(),
@@ -174,15 +200,16 @@ impl Server {
 
     /// The run id of the process that runs, or ran last.
     pub(crate) fn run_id(&self) -> RunId {
-        RunId::new(self.run_id_text())
+        self.run_id_of(self.starts)
     }
 
-    pub(crate) fn run_id_text(&self) -> String {
-        let ip = match self.address.ip {
+    /// The run id of its process with this number.
+    pub(crate) fn run_id_of(&self, start: u32) -> RunId {
+        let ip = match self.first_address.ip {
             std::net::IpAddr::V4(ip) => u32::from(ip),
             std::net::IpAddr::V6(_) => 0,
         };
-        format!("{ip:08x}{:08x}{:024x}", self.address.port, self.starts)
+        RunId::new(format!("{ip:08x}{:08x}{start:024x}", self.address.port))
     }
 
     /// It takes connections and answers, sooner or later.
@@ -207,6 +234,20 @@ impl Server {
     /// PING is answered with LOADING.
     pub(crate) fn loading(&self, now: u64) -> bool {
         self.loading_until > now || matches!(self.replica, Replica::Loading { .. })
+    }
+
+    /// Whether INFO of a restarted master shows where its data comes from.
+    pub(crate) fn shows_origin(&self) -> bool {
+        self.version.starts_with('7') && !self.appends
+    }
+
+    pub(crate) fn persists(&self) -> bool {
+        self.appends || self.saves
+    }
+
+    /// It is a master that answers.
+    pub(crate) fn serves(&self, now: u64) -> bool {
+        self.running && self.is_primary() && !self.loading(now)
     }
 
     pub(crate) fn is_primary(&self) -> bool {

@@ -4,12 +4,11 @@ use super::Simulation;
 use super::scene::Stage;
 use crate::event::Event;
 use crate::fact::Fact;
+use crate::invariants::lawful_wait_ms;
 use crate::pool::PARTED;
 
 /// How long after the faults everything must be well again, but for what `Quiet` counts.
 const QUIET_MS: u64 = 60_000;
-/// After so many pauses between two writes the primary was written to: some go to other masters.
-const WRITES_MAX: u64 = 10;
 /// How often that is looked at.
 pub(super) const LOOK_MS: u64 = 200;
 
@@ -17,27 +16,28 @@ pub(super) const LOOK_MS: u64 = 200;
 #[derive(Default)]
 pub(super) struct Quiet {
     pub(super) since: u64,
-    /// When the brake on flapping let go of the last group, counted from then. It holds the third failover for half a
-    /// minute, and later ones longer.
-    held_ms: u64,
-    /// For how long a primary had no keys while another member had some.
-    unwritten_ms: u64,
+    /// The longest wait that the settings of a group have allowed since then.
+    lawful_ms: u64,
 }
 
 impl Simulation {
     /// Is all well?
     pub(super) fn look(&mut self) -> Result<(), String> {
-        self.excuse();
         let waited = self.core.now - self.quiet.since;
         // An instance that comes back last is a fault of its own: somebody may have to wait out down-after for it.
         let started_at = self.core.fleet.servers.iter().map(|server| server.started_at).max();
         let started_ms = started_at.unwrap_or_default().saturating_sub(self.quiet.since);
-        let limit = QUIET_MS + started_ms + self.quiet.held_ms + self.quiet.unwritten_ms;
         let stage = Stage {
             core: &self.core,
             nodes: &self.nodes,
             clients: &self.clients,
         };
+        let wall = self.nodes.iter().map(|node| node.wall(&self.core)).min();
+        self.quiet.lawful_ms = self
+            .quiet
+            .lawful_ms
+            .max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
+        let limit = QUIET_MS + started_ms + self.quiet.lawful_ms;
         match self.invariants.all_is_well(&stage) {
             Ok(()) => {
                 self.invariants.at_the_end(&stage)?;
@@ -80,6 +80,10 @@ impl Simulation {
 
     /// What operators asked and heard has an order, and it ends with what there is.
     fn check_histories(&mut self) -> Result<(), String> {
+        if self.core.settings.workloads.is_some() {
+            // No operator acts in these worlds.
+            return Ok(());
+        }
         let (state, now) = (self.core.log.state(), self.core.now);
         let histories = &mut self.clients.histories;
         // No operator asks for the part of a group that becomes one of its own.
@@ -131,52 +135,12 @@ impl Simulation {
                 server.running,
                 server.lineage,
                 server.second_lineage,
-                server.keys,
+                self.core.fleet.keys(who),
                 server.no_config_file,
                 server.no_config_command
             );
             let (name, text) = (server.name.clone(), self.core.named(&text));
             self.core.tell(&name, || text);
         }
-    }
-
-    /// What may lawfully take longer than `QUIET_MS`, and how long it does in this run.
-    fn excuse(&mut self) {
-        match self.braked_ms() {
-            0 => {}
-            left_ms => self.quiet.held_ms = self.core.now - self.quiet.since + left_ms,
-        }
-        let unwritten_ms_max = WRITES_MAX * self.core.settings.write_every_ms;
-        if self.waits_for_writers() && self.quiet.unwritten_ms < unwritten_ms_max {
-            self.quiet.unwritten_ms += LOOK_MS;
-        }
-    }
-
-    /// For how much longer the brake holds a failover, or an operator.
-    fn braked_ms(&self) -> u64 {
-        let state = self.core.log.state();
-        let walls = self.nodes.iter().map(|node| node.time(&self.core));
-        let wall = walls.min().unwrap_or_default();
-        let held = state
-            .groups()
-            .filter_map(|group| cfgserver_core::core::failover_planner::held_until(group, wall));
-        let earliest = self.nodes.iter().map(|node| node.wall(&self.core)).min();
-        let earliest = earliest.unwrap_or_default();
-        let off = state
-            .groups()
-            .filter_map(|group| group.config.automatic.left_ms(earliest));
-        held.map(|until| until.0 - wall.0).chain(off).max().unwrap_or_default()
-    }
-
-    /// *Careful repair*: an instance with keys is not sent to copy a primary without any, unless all of its own are
-    /// known to be deleted. That lasts until a client writes to the primary, which in some worlds is seldom.
-    fn waits_for_writers(&self) -> bool {
-        let fleet = &self.core.fleet;
-        let has_keys = |address| fleet.at(address).is_some_and(|who| fleet.keys(who) > 0);
-        let state = self.core.log.state();
-        state.groups().any(|group| {
-            let mut replicas = group.replicas().map(|(address, _)| *address);
-            !has_keys(group.primary) && replicas.any(has_keys)
-        })
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use cfgserver_core::core::fleet::{InstanceFacts, Surroundings, plan};
 use cfgserver_core::core::model::{
-    Address, ClusterId, FailoverRegion, GroupName, Identity, Lineage, Mode, NodeRole, RunId, Setting,
+    Address, ClusterId, FailoverRegion, GroupName, HostName, Identity, Lineage, Mode, NodeRole, Setting,
 };
 use cfgserver_core::core::planned_work::{GroupData, Newcomers};
-use cfgserver_core::core::state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, State};
+use cfgserver_core::core::state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, SharedSetting, State};
 
 use super::group_name;
 use crate::core::{Core, START};
@@ -23,7 +23,7 @@ pub(crate) const SPARES_FROM: usize = 101;
 
 pub(crate) fn make_instances(core: &mut Core) {
     for (ordinal, group) in core.settings.groups.clone().iter().enumerate() {
-        let lineage = core.fleet.lineages.fresh();
+        let lineage = core.fleet.new_data_set(10);
         let letter = char::from(b'A' + ordinal as u8);
         let mut primary = None;
         for member in 0..=group.replicas {
@@ -36,7 +36,13 @@ pub(crate) fn make_instances(core: &mut Core) {
             server.load_ms = core.settings.load_ms;
             server.appends = core.settings.appends;
             server.offset = 1_000;
-            server.keys = 10;
+            if let Some(workloads) = core.settings.workloads {
+                core.fleet.workload = workloads.workload;
+                server.saves = workloads.saves;
+                server.host = workloads
+                    .has_names
+                    .then(|| format!("{}.test", server.name.to_lowercase()));
+            }
             server.started_at = START - 1_000_000;
             server.no_config_file = core.chance.permille(60);
             server.no_config_command = core.chance.permille(40);
@@ -69,7 +75,7 @@ fn make_spares(core: &mut Core, ordinal: usize) {
     for spare in 0..SPARES {
         let address: Address = format!("10.0.{ordinal}.{}:6379", SPARES_FROM + spare).parse().unwrap();
         let letter = char::from(b'a' + ordinal as u8);
-        let lineage = core.fleet.lineages.fresh();
+        let lineage = core.fleet.new_data_set(5);
         let mut server = Server::new(format!("{letter}{spare}"), address, None, lineage);
         server.version = core.settings.version;
         server.lag_ms = core.settings.lag_ms;
@@ -78,7 +84,7 @@ fn make_spares(core: &mut Core, ordinal: usize) {
         server.appends = core.settings.appends;
         server.started_at = START - 1_000_000;
         if spare == 0 {
-            (server.offset, server.keys) = (300, 5);
+            server.offset = 300;
         }
         core.fleet.add(server);
     }
@@ -188,7 +194,8 @@ fn found_groups(core: &mut Core) {
             // Before the identity is strict.
             learn(core, &name, ordinal, wall);
         }
-        let settings = vec![
+        name_members(core, &name, wall);
+        let mut settings = vec![
             Setting::DownAfterMs(group.down_after_ms),
             Setting::FailoverTimeoutMs(group.failover_timeout_ms),
             Setting::ParallelSyncs(group.parallel_syncs),
@@ -198,6 +205,8 @@ fn found_groups(core: &mut Core) {
             Setting::FailoverRegion(FailoverRegion::Any),
             Setting::Mode(if group.observe { Mode::Observe } else { Mode::Manage }),
         ];
+        let wait_ms = core.settings.workloads.map(|workloads| workloads.accept_loss_after_ms);
+        settings.extend(wait_ms.map(|ms| Setting::AcceptLossAfterMs(Some(ms))));
         core.found(
             Command::Set {
                 name: name.clone(),
@@ -206,6 +215,27 @@ fn found_groups(core: &mut Core) {
             wall,
         );
     }
+}
+
+/// Records the host names of the members that have one.
+fn name_members(core: &mut Core, name: &GroupName, wall: u64) {
+    let state = core.log.state();
+    let group = state.group_named(name.as_str()).unwrap();
+    let host = |address: &Address| {
+        let host = core.fleet.servers[core.fleet.at(*address)?].host.as_ref()?;
+        Some((*address, HostName::new(host).unwrap()))
+    };
+    let hosts: BTreeMap<Address, HostName> = group.members.keys().filter_map(host).collect();
+    if hosts.is_empty() {
+        return;
+    }
+    let settings = vec![
+        SharedSetting::ResolveHostnames(true),
+        SharedSetting::AnnounceHostnames(true),
+    ];
+    core.found(Command::Share { settings }, wall);
+    let (group, on) = (group.id, core.log.state().group(group.id).unwrap().version);
+    core.found(Command::Name { group, on, hosts }, wall);
 }
 
 /// In some worlds the groups are the servers of a pool; there they cannot be removed. Not drawn: the stories of the other
@@ -242,7 +272,7 @@ pub(super) fn learn(core: &mut Core, name: &GroupName, ordinal: usize, wall: u64
     let members: BTreeMap<Address, MemberFacts> = own
         .map(|server| {
             let facts = MemberFacts {
-                run_id: Some(RunId::new(server.run_id_text())),
+                run_id: Some(server.run_id()),
                 lineage: has_ids.then(|| lineage(server.lineage)),
                 synced: true,
                 non_empty: true,

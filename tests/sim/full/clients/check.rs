@@ -37,11 +37,11 @@ impl ApplySink for Newest {
 
 fn fleet() -> Fleet {
     let mut fleet = Fleet::default();
-    let lineage = fleet.lineages.fresh();
+    let lineage = fleet.new_data_set(10);
     let address = |member: usize| format!("10.0.0.{}:6379", member + 1).parse().unwrap();
     for member in 0..3 {
         let mut server = Server::new(format!("A{member}"), address(member), Some(0), lineage);
-        (server.offset, server.keys) = (1_000, 10);
+        server.offset = 1_000;
         if member > 0 {
             server.follows = Some(address(0));
             server.saved_follows = server.follows;

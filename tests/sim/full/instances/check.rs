@@ -40,11 +40,10 @@ fn address(who: Index) -> Address {
 
 fn fleet() -> Fleet {
     let mut fleet = Fleet::default();
-    let lineage = fleet.lineages.fresh();
+    let lineage = fleet.new_data_set(10);
     for who in [P, R] {
         let mut server = Server::new(format!("A{who}"), address(who), Some(0), lineage);
         server.offset = 1_000;
-        server.keys = 10;
         if who == R {
             server.follows = Some(address(P));
             server.saved_follows = server.follows;

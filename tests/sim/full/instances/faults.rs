@@ -103,24 +103,11 @@ impl Instances {
         stage.drain();
     }
 
-    /// Its process ends, and another, with other data, will start at its address. `lineage`: of that data, or new.
-    pub(crate) fn becomes_stranger(
-        &self,
-        who: Index,
-        lineage: Option<u32>,
-        home: Option<usize>,
-        follows: Option<Address>,
-    ) {
+    /// Its process ends, and another will start at its address: with a copy of `source`, or with data of its own.
+    pub(crate) fn becomes_stranger(&self, who: Index, source: Option<Index>, follows: Option<Address>) {
         self.crash(who);
         let mut stage = self.stage();
         stage.tell(who, "a stranger takes its address");
-        let lineage = lineage.unwrap_or_else(|| stage.fleet.lineages.fresh());
-        let server = &mut stage.fleet.servers[who];
-        server.home = home;
-        server.lineage = lineage;
-        server.second_lineage = None;
-        server.offset = 500_000;
-        server.keys = 77;
-        server.saved_follows = follows;
+        stage.fleet.replace_with_stranger(who, source, follows);
     }
 }

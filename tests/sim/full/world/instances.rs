@@ -78,18 +78,13 @@ impl SimulatedCluster {
         let theirs = self.primary_of(other).and_then(|primary| {
             self.instances.look(|fleet| {
                 let (server, own) = (&fleet.servers[primary], fleet.servers[who].home);
-                (own != Some(other)).then_some((server.lineage, server.address))
+                (own != Some(other)).then_some((primary, server.address))
             })
         });
         let follows = self.chance.permille(500);
-        match theirs {
-            Some((lineage, address)) => {
-                let follows = follows.then_some(address);
-                self.instances
-                    .becomes_stranger(who, Some(lineage), Some(other), follows);
-            }
-            None => self.instances.becomes_stranger(who, None, None, None),
-        }
+        let followed = theirs.map(|(_, address)| address).filter(|_| follows);
+        self.instances
+            .becomes_stranger(who, theirs.map(|(primary, _)| primary), followed);
         self.later(lasts, Undo::InstanceUp { who, keeps_data: true });
         true
     }

@@ -31,6 +31,7 @@ pub(super) struct Moment {
     pub(super) seen: BTreeMap<GroupId, BTreeMap<Address, Sighting>>,
     pub(super) now: Instant,
     pub(super) times: Times,
+    pub(super) dns: BTreeMap<String, IpAddr>,
 }
 
 /// Something that a task wants of its node.
@@ -241,9 +242,13 @@ impl LeaderContext for Context {
         &self.wires
     }
 
-    /// There are no host names here.
-    fn resolve(&self, _host: &HostName, _limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> {
-        Box::pin(std::future::ready(Err("no host names here".to_owned())))
+    fn resolve(&self, host: &HostName, _limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> {
+        let ip = self.moment().dns.get(host.as_str()).copied();
+        let delay = self.sleep(Duration::from_millis(5));
+        Box::pin(async move {
+            delay.await;
+            ip.map(|ip| vec![ip]).ok_or_else(|| "no such host".to_owned())
+        })
     }
 
     fn propose(&self, command: Command, _by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {

@@ -1,0 +1,40 @@
+//! The simulator of workloads: that of groups, with queues, expiring keys, instances without persistence, host names whose addresses are
+//! reused, and restores of the nodes from a backup.
+
+use crate::faults::WORKLOAD_KINDS;
+use crate::groups;
+use crate::invariants::Invariants;
+use crate::runner::Simulator;
+use crate::settings::Settings;
+use crate::world::Simulation;
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "workloads",
+    command: "scripts/sim --workloads",
+    regression_seeds: &[],
+    seeds: 150,
+    goals,
+    rare_goals: &[],
+    long_sweep: 20_000,
+    run: |seed, story| groups::run(Simulation::new(seed, Settings::draw_for_workloads, story)),
+};
+
+fn goals() -> Vec<&'static str> {
+    let situations = [
+        "a last copy is overwritten",
+        "address: new",
+        "address: of another instance",
+        "commit: open, automatic",
+        "commit: open, emptied",
+        "commit: quarantine",
+        "commit: repaired master",
+    ];
+    let faults = WORKLOAD_KINDS.iter().map(|(_, name)| *name);
+    let mut goals: Vec<&str> = faults
+        .chain(situations)
+        .chain(Invariants::about_data().names())
+        .collect();
+    goals.sort_unstable();
+    goals.dedup();
+    goals
+}
