@@ -178,6 +178,31 @@ fn what_cannot_be_counted_is_said_with_its_reason() {
     group.wait_all_follow(last);
 }
 
+/// Its configuration makes it a master at each start, and an append-only file shows no history.
+#[test]
+fn writes_to_a_former_primary_are_reported_after_each_of_its_restarts() {
+    let Some(world) = Lab::open() else { return };
+    let mut cluster = Cluster::prepare(&world, 1);
+    cluster.start_all();
+    let mut group = Group::start_with(&world, "alpha", 1, &["appendonly yes", "rename-command CONFIG \"\""]);
+    cluster.monitor(&group, DOWN_AFTER_MS);
+    let new = write_behind_the_back(&mut cluster, &mut group, |old| {
+        assert!(old.call(&["SET", "a", "1"]).is_ok())
+    });
+    wait_known(&cluster, "1 write");
+    group.wait_all_follow(new);
+
+    cluster.nodes[0].freeze();
+    group.members[0].kill();
+    group.members[0].restart();
+    assert!(group.members[0].call(&["SET", "b", "1"]).is_ok());
+    cluster.nodes[0].thaw();
+    wait_known(
+        &cluster,
+        "what was lost is unknown: it was restarted, and has taken 1 request since",
+    );
+}
+
 /// Redis does not move its offset on then, as if no client had written.
 #[tokio::test]
 async fn writes_without_a_replication_backlog_are_not_missed() {

@@ -72,6 +72,7 @@ mod server;
 mod servers;
 #[cfg(feature = "rocksdb")]
 mod service_manager;
+mod slow_restart;
 mod splitting;
 mod status;
 mod store;

@@ -11,7 +11,10 @@ use crate::world::Simulation;
 pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "workloads",
     command: "scripts/sim --workloads",
-    regression_seeds: &[],
+    regression_seeds: &[
+        100_470, 100_481, 100_819, 101_364, 106_060, 106_460, 109_062, 110_477, 110_685, 113_552, 117_791, 119_445,
+        208_984, 216_004, 216_172,
+    ],
     seeds: 150,
     goals,
     rare_goals: &[],

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::core::conversations::{Fence, Leaver, OrderConnection, OrderError, within};
-use crate::core::detection::number_in;
-use crate::core::failover_planner::{own_writes, surplus_of_replica};
+use crate::core::detection::{data_requests_in, number_in};
+use crate::core::failover_planner::{Surplus, own_writes, surplus_of_replica};
 use crate::core::model::{
-    Address, Age, Facts, Fork, Group, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
+    Address, Age, Aof, Facts, Fork, Group, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
 };
 use crate::core::resp::request;
 use crate::core::state::{Command, FORKS_LEVEL};
@@ -40,20 +40,24 @@ pub struct Leaving<'a> {
 }
 
 impl Leaving<'_> {
-    /// Finds out what the instance has alone, and commits it.
+    /// Finds out what the instance has alone by the last INFO on `connection`, and commits it.
     pub async fn account(&self, connection: &mut dyn OrderConnection) -> Writes {
         let context = self.fence.context;
-        // It may have been promoted since it was read last.
-        _ = connection.refresh(REQUEST_LIMIT).await;
         let facts = connection.facts().clone();
         let is_kept = context.state().header().level >= FORKS_LEVEL;
-        if facts.role != Role::Primary || self.is_new() || !is_kept || !self.fence.may_write(&facts) {
+        if self.is_new() || !is_kept || !self.fence.may_write(&facts) {
             return Writes::GoOn;
         }
-        let sightings = context.seen(self.group.id);
-        let primary = sightings
-            .get(&self.group.primary)
-            .and_then(|sighting| sighting.facts.clone());
+        let primary = context.sightings().sighting(self.group.id, self.group.primary);
+        let primary = primary.and_then(|sighting| sighting.facts);
+        if facts.role == Role::Replica {
+            // While its link is up, its source has all that it has.
+            let surplus = surplus_of_replica(self.group, &facts, primary.as_deref());
+            if let Some(surplus) = surplus.filter(|_| !facts.primary_link_up) {
+                self.report_surplus(surplus).await;
+            }
+            return Writes::GoOn;
+        }
         let own = own_writes(
             self.group,
             self.address,
@@ -75,7 +79,8 @@ impl Leaving<'_> {
             (Ok(fork), Ok(())) => match self.read(fork).await {
                 (Ok(loss), saved) => (loss, saved),
                 (Err(why), _) => {
-                    let changed = self.changed(&why).await;
+                    // Requests are counted from the start of the process, not from the fork.
+                    let changed = self.changed(&why).await.filter(|_| facts.aof == Aof::Off);
                     (changed.unwrap_or_else(|| unknown(&why, bytes_max(facts, fork))), None)
                 }
             },
@@ -83,7 +88,7 @@ impl Leaving<'_> {
             (Err(why), held) => {
                 let since = Fork::of(facts).filter(|_| held.is_ok());
                 match self.read_since_start(why, since.as_ref()).await {
-                    None if is_settled => return writes,
+                    None if is_settled && writes == Writes::Held => return writes,
                     None => (unknown(why, None), None),
                     Some(found) => found,
                 }
@@ -101,27 +106,29 @@ impl Leaving<'_> {
         writes
     }
 
-    /// Commits what a replica has received and the new primary has not. While its link is up, its source has all of that.
-    pub async fn account_replica(&self, facts: &Facts) {
-        let context = self.fence.context;
-        let is_kept = context.state().header().level >= FORKS_LEVEL;
-        let primary = context.sightings().sighting(self.group.id, self.group.primary);
-        let primary = primary
-            .and_then(|sighting| sighting.facts)
-            .filter(|_| is_kept && !facts.primary_link_up);
-        let Some((switch, bytes)) = primary.and_then(|primary| surplus_of_replica(self.group, facts, &primary)) else {
-            return;
-        };
+    /// Commits what a replica has received and the new primary has not.
+    async fn report_surplus(&self, Surplus { switch, bytes }: Surplus) {
         // The report about a former primary or its keeper covers these writes, and says more.
-        let is_covered =
-            |known: &Arc<LostWrites>| switch.is_some() && known.switch == switch && known.loss.is_possible();
-        if self.group.lost.as_ref().is_some_and(is_covered) || self.is_new() || !self.fence.may_write(facts) {
+        let last = self
+            .group
+            .switches
+            .last()
+            .map(|last| last.revision)
+            .filter(|_| bytes.is_none());
+        let is_covered = |known: &Arc<LostWrites>| {
+            known.switch.is_some() && known.switch == switch.or(last) && known.loss.is_possible()
+        };
+        if self.group.lost.as_ref().is_some_and(is_covered) {
             return;
         }
+        let why = match bytes {
+            Some(_) => "it was a replica with more than the new primary",
+            None => "it was a replica with a history that the primary may lack",
+        };
         let lost = LostWrites {
             instance: self.address,
-            at: context.times().wall,
-            loss: unknown("it was a replica with more than the new primary", Some(bytes)),
+            at: self.fence.context.times().wall,
+            loss: unknown(why, bytes),
             saved: None,
             kept: None,
             switch,
@@ -146,14 +153,19 @@ impl Leaving<'_> {
 
     /// How much a process has written whose stream cannot be read, with the reason. `None`: nothing, or it does not say that.
     async fn changed(&self, why: &str) -> Option<Loss> {
-        let asked = vec![request(["INFO", "persistence"])];
+        let asked = ["persistence", "commandstats"].map(|section| request(["INFO", section]));
         let links = self.fence.context.links();
-        let replies = links.ask(self.login(self.address), asked, REQUEST_LIMIT).await.ok()?;
+        let replies = links
+            .ask(self.login(self.address), asked.into(), REQUEST_LIMIT)
+            .await
+            .ok()?;
         let info = replies.first()?.as_text()?;
-        // It counts the changes since it has saved its data, and those that it has read from an append-only file.
-        let taken =
-            number_in(info, "rdb_changes_since_last_save").filter(|_| number_in(info, "aof_enabled") == Some(0))?;
-        let why = format!("{why}, and has taken {} since", count(taken, "write"));
+        // The changes since the last save include those that were read from an append-only file.
+        let (taken, what) = match number_in(info, "aof_enabled")? {
+            0 => (number_in(info, "rdb_changes_since_last_save")?, "write"),
+            _ => (data_requests_in(replies.get(1)?.as_text()?), "request"),
+        };
+        let why = format!("{why}, and has taken {} since", count(taken, what));
         (taken > 0).then(|| unknown(&why, None))
     }
 
@@ -202,7 +214,7 @@ impl Leaving<'_> {
     async fn commit(&self, lost: LostWrites) {
         let (group, address) = (&self.group.name, self.address);
         let text = crate::core::text::lost(&lost.loss);
-        tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "a primary becomes a replica");
+        tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "an instance is about to copy the primary");
         let command = Command::LoseWrites {
             group: self.group.id,
             lost,

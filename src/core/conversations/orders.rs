@@ -112,9 +112,12 @@ async fn give(
     // Of the group as the order was planned: the history has what changed there.
     let revision = known.map_or(0, |group| group.version);
     info!(target: "cfgserver::control", %group, revision, address = %id.address, %order, "order");
-    if order.is_for_replicas() {
-        let read = connection.refresh(READ_LIMIT).await;
-        read.map_err(|error| order_fault(&error))?;
+    // Its role may have changed since it was read last. A former primary gets its order even if INFO fails.
+    if matches!(order, Order::Follow { .. } | Order::Hold)
+        && let Err(error) = connection.refresh(READ_LIMIT).await
+        && order.is_for_replicas()
+    {
+        return Err(order_fault(&error));
     }
     let fence = Fence {
         context,
@@ -131,13 +134,7 @@ async fn give(
         fence,
     });
     let writes = match (leaving, &order) {
-        (Some(leaving), Order::Follow { .. }) if connection.facts().role == Role::Primary => {
-            leaving.account(connection).await
-        }
-        (Some(leaving), Order::Follow { .. }) => {
-            leaving.account_replica(connection.facts()).await;
-            Writes::GoOn
-        }
+        (Some(leaving), Order::Follow { .. }) => leaving.account(connection).await,
         _ => Writes::GoOn,
     };
     let given = AtomicBool::new(false);

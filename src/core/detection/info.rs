@@ -349,6 +349,19 @@ pub fn number_in(info: &str, name: &str) -> Option<u64> {
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
 }
 
+/// How many requests in `INFO commandstats` are not those of monitors, replicas or connection setup.
+pub fn data_requests_in(info: &str) -> u64 {
+    const NO_DATA: &str = "acl auth client cluster command config dbsize echo exec hello info latency memory multi ping psync publish \
+        pubsub quit replconf replicaof role script select slaveof slowlog subscribe sync time";
+    let calls = info.lines().filter_map(|line| {
+        let (command, stats) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+        let command = command.split('|').next()?;
+        let calls = stats.split(',').next()?.parse::<u64>().ok();
+        calls.filter(|_| NO_DATA.split(' ').all(|known| known != command))
+    });
+    calls.fold(0, u64::saturating_add)
+}
+
 /// The offset of the first byte in the replication backlog; `None` if the instance keeps none.
 pub fn first_in_backlog(info: &str) -> Option<u64> {
     let first = number_in(info, "repl_backlog_first_byte_offset");

@@ -27,7 +27,9 @@ pub use cluster_replies::{
 };
 pub(crate) use failure_detector::REMOTE_MS;
 pub use failure_detector::{Cause, DetectorRules, FailureDetector, PingAnswer, ProbeLevel, Seen};
-pub use info::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, databases, first_in_backlog, number_in, parse_info};
+pub use info::{
+    INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, data_requests_in, databases, first_in_backlog, number_in, parse_info,
+};
 pub use own_votes::Voter;
 pub use probe_level::{ProbeLevels, Probing};
 pub use refusal::{explained, refuses_this_node, says_full, says_out_of_memory};

@@ -15,7 +15,7 @@ use crate::core::failover_planner::adopt::{adopt, as_master};
 use crate::core::failover_planner::data::estimate::TOGETHER_MS;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{evidence, related, same_replid, was_primary};
-use crate::core::model::{Address, Facts, Member, OldCopy, Role};
+use crate::core::model::{Address, Facts, Member, OldCopy, Position, Role};
 use crate::core::state::Command;
 
 /// A member with its newest INFO.
@@ -30,7 +30,9 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     let mut replicas = builder.group.replicas();
     let source = replicas.find(|(address, member)| {
         let master = as_master(builder, **address, member);
-        master.is_some_and(|master| goes_on(&master, &copy))
+        master.is_some_and(|master| {
+            goes_on(&master, &copy) || copy.lineage.is_none() && copy.is_receiving() && copy.primary == Some(**address)
+        })
     });
     if let Some((address, _)) = source {
         return adopt(builder, *address);
@@ -46,10 +48,9 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     let best = best_copy(builder, &copies);
     match (masters.as_slice(), best) {
         ([], Some(best)) => accept(builder, &best, None),
-        ([master], Some(best)) if is_back_with_less(&master.2, &best.2) => accept(builder, &best, Some(master)),
-        // The master has only what clients have written since the power cut. It is not recorded, and so not overwritten.
-        ([(_, _, master)], Some(best)) if master.loaded_nothing() && started_together(master, &best.2) => {
-            accept(builder, &best, None)
+        ([master], Some(best)) if is_back_with_less(&master.2, &best.2) => {
+            // One that has only what clients have written since is not recorded, and so not overwritten.
+            accept(builder, &best, Some(master).filter(|_| !master.2.loaded_nothing()))
         }
         ([(address, member, master)], _) => {
             let is_its = went_on(master, &copy) || is_behind_keeper(builder, *address);
@@ -68,9 +69,9 @@ fn goes_on(master: &Facts, copy: &Facts) -> bool {
 
 /// The same for a master that was restarted since: from Redis 7.0 on it knows where its own history began.
 fn went_on(master: &Facts, copy: &Facts) -> bool {
-    let lineages = master.lineage.as_ref().zip(copy.lineage.as_ref());
-    let is_its = lineages.is_some_and(|(its, copied)| its.replid2.as_ref() == Some(&copied.replid));
-    is_its && master.second_offset > copy.data_offset() && !copy.primary_link_up && !copy.sync_in_progress
+    let both = master.fork_position().zip(copy.position());
+    let has_all = both.is_some_and(|(fork, end)| fork.replid == end.replid && fork.offset >= end.offset);
+    has_all && !copy.primary_link_up && !copy.sync_in_progress
 }
 
 /// Whether the recorded primary is told to copy the keeper in the region of this master, itself or through others. The keeper knows the
@@ -104,9 +105,7 @@ fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<
     let group = builder.group;
     let is_lost = |(address, member, facts): &Seen<'_>| is_lost_copy(builder, *address, member, facts);
     let is_on_record = |(_, member, facts): &&Seen<'_>| {
-        let its = facts.lineage.as_ref();
-        let is_former = its.is_some_and(|its| group.histories.contains(&its.replid));
-        is_former || related(its, member.lineage.as_ref()) || related(its, group.primary_lineage())
+        group.has_history_of(facts) || related(facts.lineage.as_ref(), member.lineage.as_ref())
     };
     let (known, new): (Vec<_>, Vec<_>) = copies.iter().partition(is_on_record);
     let newest = if new.is_empty() { known } else { new };
@@ -140,15 +139,11 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
     got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
 }
 
-/// Whether a master was started together with a copy, and loaded a snapshot that is older. Offsets go on over changes of the primary.
+/// Whether a master was started together with a copy, and loaded nothing or an older snapshot. Offsets go on over changes of the primary.
 fn is_back_with_less(master: &Facts, copy: &Facts) -> bool {
-    let knows_its_place = master.lineage.as_ref().is_some_and(|lineage| lineage.replid2.is_some());
-    let had = master.primary_offset.max(master.second_offset.saturating_sub(1));
-    knows_its_place && had < copy.data_offset() && started_together(master, copy)
-}
-
-fn started_together(one: &Facts, other: &Facts) -> bool {
-    one.uptime_s.abs_diff(other.uptime_s) <= TOGETHER_MS / 1_000
+    let is_older = |fork: Position| master.primary_offset.max(fork.offset) < copy.data_offset();
+    let has_less = master.fork_position().is_some_and(is_older) || master.loaded_nothing();
+    has_less && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
 }
 
 /// Records a replica as a copy of the group, so that it can be promoted or reinstated like any other; and the last primary as one of the

@@ -75,8 +75,8 @@ fn held(scene: &Scene<'_>, selection: &Selection) -> Option<HeldBack> {
 
 /// The purpose of a failover if it began now.
 fn purpose(scene: &Scene<'_>, memory: &Memory) -> Purpose {
-    match memory.emptied_at {
-        Some(since) => Purpose::Emptied { since },
+    match memory.emptied_at() {
+        Some(since) => Purpose::Returned { since },
         None if scene.alarm() => Purpose::Outage,
         None => Purpose::Standby,
     }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::{related, same_replid};
+use crate::core::failover_planner::safety::identity::{of_group_lineage, same_replid};
 use crate::core::failover_planner::{Action, Memory, Scene};
 use crate::core::model::{Address, Age, Facts, Group, Host, HostName, Instant, Member, RunId};
 use crate::core::state::Command;
@@ -117,7 +117,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     for (address, host) in &group.hosts {
         if let Some(member) = group.members.get(address) {
-            let pace = pace(builder, *address, host, member);
+            let pace = pace(builder, *address, member);
             request_lookup(builder, host, address.port, pace);
         }
     }
@@ -138,7 +138,7 @@ impl Pace {
     }
 }
 
-fn pace(builder: &PlanBuilder<'_>, address: Address, host: &HostName, member: &Member) -> Pace {
+fn pace(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Pace {
     let group = builder.group;
     let restarted = builder.facts(address).filter(|(facts, _)| member.was_restarted(facts));
     if restarted.is_none() && builder.sees_up(address) && answers(builder, address) {
@@ -146,10 +146,8 @@ fn pace(builder: &PlanBuilder<'_>, address: Address, host: &HostName, member: &M
         let (first, every_ms) = (builder.memory.took_over_at.plus(spread_ms), CALM_MS);
         return Pace { first, every_ms };
     }
-    let lookup = builder.memory.lookup(host, address.port);
-    let is_new = restarted.is_some_and(|(facts, _)| !lookup.is_some_and(|lookup| lookup.is_about(&facts)));
     Pace::every(match address == group.primary && group.outage.is_none() {
-        _ if is_new => 0,
+        _ if is_looking_up(builder, address) => 0,
         true => LOST_PRIMARY_MS,
         false => UNSETTLED_MS,
     })
@@ -183,6 +181,36 @@ fn fresh_lookup<'a>(builder: &PlanBuilder<'a>, host: impl Into<Host>, port: u16)
     builder.memory.lookup(host, port).filter(is_fresh)
 }
 
+/// Whether a member may be about to move: a new process has its address, and its name is being looked up or leads to another one.
+pub(super) fn may_have_moved(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let lookup = builder
+        .group
+        .hosts
+        .get(&address)
+        .and_then(|host| fresh_lookup(builder, host, address.port));
+    let found = lookup
+        .filter(|lookup| !lookup.leads_to(address))
+        .and_then(|lookup| lookup.found.as_ref());
+    let is_elsewhere = found.is_some_and(|found| found.there.is_some());
+    is_elsewhere || is_looking_up(builder, address)
+}
+
+/// Whether the name of a member has not been looked up since a new process answers at its address.
+fn is_looking_up(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let host = builder
+        .group
+        .hosts
+        .get(&address)
+        .filter(|_| builder.scene.elsewhere.resolves_names());
+    let member = builder.group.members.get(&address);
+    host.zip(member)
+        .zip(builder.facts(address))
+        .is_some_and(|((host, member), (facts, _))| {
+            let lookup = builder.memory.lookup(host, address.port);
+            member.was_restarted(&facts) && !lookup.is_some_and(|lookup| lookup.is_about(&facts))
+        })
+}
+
 /// Whether another process than the recorded one has the address of a named member, and neither the name nor its replication shows that
 /// it is the member: the address may belong to another pod by now.
 pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
@@ -195,13 +223,8 @@ pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, memb
         None => true,
         Some(lookup) if lookup.found.is_some() => !lookup.leads_to(address),
         Some(lookup) if builder.now.since(lookup.about_since) < UNRESOLVED_MS => true,
-        Some(_) => !has_our_history(builder, member, facts) && !is_attached(builder, address, facts),
+        Some(_) => !of_group_lineage(builder.group, member, facts) && !is_attached(builder, address, facts),
     }
-}
-
-fn has_our_history(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
-    let its = facts.lineage.as_ref();
-    related(its, member.lineage.as_ref()) || related(its, builder.group.primary_lineage())
 }
 
 /// Whether the process replicates from a member, or a recorded replica does from it. A restart from an append-only file leaves no other

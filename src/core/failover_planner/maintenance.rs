@@ -7,7 +7,6 @@
 use crate::core::failover_planner::adopt;
 use crate::core::failover_planner::candidates::selection::Selection;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::emptied_primary::{self, Emptied};
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Scene, keepers, record_members};
 use crate::core::model::Age;
@@ -29,13 +28,9 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if let Some(left_ms) = builder.group.config.automatic.left_ms(builder.scene.times.wall) {
         builder.wake_by(builder.now.plus(left_ms.min(CLOCK_READ_AGAIN_MS)));
     }
-    // While a replica may still have the data of an emptied primary, the loss is not recorded as normal.
-    let emptiness = match emptied_primary::plan(builder) {
-        Emptied::Accepted => record_members::Emptiness::Accepted,
-        Emptied::Handled | Emptied::No => record_members::Emptiness::Suspicious,
-    };
-    if builder.proposes() {
-        return;
+    // The loss of the primary's data is recorded once no replica has it any more.
+    if let Some(since) = builder.memory.emptied_at() {
+        builder.refresh_info_since(since);
     }
     if let Some(command) = moved_by_hand(builder) {
         builder.propose(command);
@@ -50,7 +45,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
         no_failover::end_outage(builder);
     }
     if !builder.proposes() {
-        record_members::plan(builder, emptiness);
+        record_members::plan(builder);
     }
     keepers::plan(builder);
 }

@@ -8,7 +8,7 @@ use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::record_members::accept_as_candidate;
 use crate::core::failover_planner::{Action, Memory, Scene, maintenance};
 use crate::core::model::{Address, FailoverKind, Instant, Mode, Role, RunId, Twin};
-use crate::core::state::Command;
+use crate::core::state::{Command, EVIDENCE_LEVEL};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailoverOptions {
@@ -53,8 +53,9 @@ pub fn plan_manual_failover(
     let primary = memory.newest_facts(scene, scene.group.primary);
     let reinstates = options.to == Some(scene.group.primary);
     let is_demoted = primary.is_some_and(|(facts, _)| facts.role == Role::Replica);
-    // The state accepts no reinstatement while automatic failover is off.
-    if reinstates && !(options.old_data && is_demoted && !maintenance::is_on(scene)) {
+    // Earlier releases accept the recorded primary as the candidate of an automatic failover only.
+    let as_automatic = reinstates && !scene.elsewhere.has_level(EVIDENCE_LEVEL);
+    if reinstates && !(options.old_data && is_demoted) || as_automatic && maintenance::is_on(scene) {
         return Err(FailoverRefusal::IsPrimary);
     }
     if options.to.is_some_and(|to| !scene.group.members.contains_key(&to)) {
@@ -99,8 +100,7 @@ pub fn plan_manual_failover(
         on: scene.group.version,
         kind: if options.coordinated {
             FailoverKind::Coordinated
-        } else if reinstates {
-            // Every release accepts the recorded primary as the candidate of this kind only.
+        } else if as_automatic {
             FailoverKind::Automatic
         } else {
             FailoverKind::Operator

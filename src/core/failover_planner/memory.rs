@@ -12,8 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::core::failover_planner::host_names::Lookup;
-use crate::core::failover_planner::safety::emptied_primary;
-use crate::core::failover_planner::safety::old_snapshot::Returned;
+use crate::core::failover_planner::safety::returned_primary::Returned;
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Action, Order, Scene, bridges, keepers, maintenance, repair};
 use crate::core::model::{
@@ -38,9 +37,7 @@ pub struct Memory {
     pub(super) agreed_at: Option<Instant>,
     /// When the probe was last asked for fresh INFO.
     pub(super) info_asked_at: Option<Instant>,
-    /// Since when the primary is seen without its data.
-    pub(super) emptied_at: Option<Instant>,
-    /// The primary, if it is another process than on record, and has keys.
+    /// The primary, while it may have less than its replicas.
     pub(super) returned: Option<Returned>,
     /// When the primary was lost; kept until the process that is back is on record.
     pub(super) lost_at: Option<Instant>,
@@ -187,7 +184,7 @@ impl Memory {
     pub fn at_rest(&self) -> bool {
         let order_under_way = self.orders.values().any(|order| order.answer.is_none());
         let quiet = self.alarm_at.is_none() && self.attempt.is_none() && self.paused.is_none();
-        quiet && self.wrong_since.is_empty() && self.emptied_at.is_none() && !order_under_way
+        quiet && self.wrong_since.is_empty() && self.emptied_at().is_none() && !order_under_way
     }
 
     /// Since when a failover is due, but automatic failover is off.
@@ -216,11 +213,8 @@ impl Memory {
         let demoted = self
             .demoted
             .is_some_and(|(_, since)| now.since(since) >= no_failover::DEMOTED_MS);
-        since(
-            &mut self.held_back_at,
-            maintenance::holds_back(scene, demoted || self.emptied_at.is_some()),
-            now,
-        );
+        let is_held_back = maintenance::holds_back(scene, demoted || self.emptied_at().is_some());
+        since(&mut self.held_back_at, is_held_back, now);
         repair::observe(scene, &self.orders, &mut self.wrong_since, now);
         let refused = keepers::refused(scene, &self.wrong_since, now);
         self.keeper_refused_at.extend(refused.map(|address| (address, now)));
@@ -242,11 +236,14 @@ impl Memory {
     /// INFO on the order connection may show the new process first.
     fn observe_primary_data(&mut self, scene: &Scene<'_>, now: Instant) {
         let newest = self.newest_facts(scene, scene.group.primary).map(|(facts, _)| facts);
-        let was_empty = self.emptied_at.is_some();
-        let is_emptied = |facts: &Arc<Facts>| emptied_primary::is_emptied(scene.group, facts);
-        since(&mut self.emptied_at, newest.as_ref().is_some_and(is_emptied), now);
         let known = self.returned.take();
-        self.returned = newest.and_then(|facts| Returned::observe(known, was_empty, scene, &facts, now));
+        self.returned = newest.and_then(|facts| Returned::observe(known, scene, &facts, now));
+    }
+
+    /// Since when the primary is back without its data.
+    pub(super) fn emptied_at(&self) -> Option<Instant> {
+        let emptied = self.returned.as_ref().filter(|returned| returned.is_emptied);
+        emptied.map(|returned| returned.at)
     }
 
     fn observe_demotion(&mut self, scene: &Scene<'_>, now: Instant) {

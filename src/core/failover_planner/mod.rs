@@ -57,7 +57,7 @@ pub use host_names::{FoundHost, Holder};
 pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, unreachable};
 pub use memory::{LinkFault, Memory, OrderFault};
 pub use order::{Action, FailoverPlan, Order};
-pub use own_writes::{OwnWrites, own_writes, surplus_of_replica};
+pub use own_writes::{OwnWrites, Surplus, own_writes, surplus_of_replica};
 pub(in crate::core) use record_members::in_sync;
 pub use safety::brake::held_until;
 pub use safety::identity::Elsewhere;

@@ -82,28 +82,41 @@ pub fn own_writes(group: &Group, address: Address, own: &Facts, primary: Option<
     }
 }
 
-/// The writes that a replica received from a former primary, and the present one lacks: the switch that left them behind, and their
-/// size in the replication stream. `None` if there are none, or if INFO does not show them.
-pub fn surplus_of_replica(group: &Group, own: &Facts, primary: &Facts) -> Option<(Option<Revision>, u64)> {
-    let (end, present) = own.position().zip(primary.position())?;
+/// The writes that a replica may have received from a former primary, while the present one lacks them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Surplus {
+    /// The switch that left them behind.
+    pub switch: Option<Revision>,
+    /// Their size in the replication stream. `None`: nobody shows where the primary's history left their timeline.
+    pub bytes: Option<u64>,
+}
+
+/// What a replica has alone; `None` if it has nothing, or its INFO shows no position in the history of the group.
+pub fn surplus_of_replica(group: &Group, own: &Facts, primary: Option<&Facts>) -> Option<Surplus> {
+    let (end, present) = own.position().zip(group.primary_lineage())?;
     if own.keys == 0 || end.replid == present.replid {
         return None;
     }
-    let mut timelines = Timelines::of(group, [own, primary]);
-    let forks = group
-        .switches
-        .iter()
-        .filter_map(|switch| Some((switch.revision, switch.fork.as_ref()?)));
-    let left = forks.rev().find(|(_, fork)| fork.replid == end.replid);
-    if let Some((_, fork)) = left {
-        timelines.add(present.replid.clone(), fork.position());
-    }
-    match timelines.compare(&end, &present) {
-        Relation::Related { own: bytes, .. } if !is_only_pings(bytes, 0) => {
-            Some((left.map(|(switch, _)| switch), bytes))
-        }
-        _ => None,
-    }
+    let has_left_it = |switch: &&Switch| switch.fork.as_ref().is_some_and(|fork| fork.replid == end.replid);
+    let switch = group.switches.iter().rev().find(has_left_it);
+    // INFO of the primary may be from before its promotion.
+    let seen = primary
+        .and_then(Facts::position)
+        .filter(|at| at.replid == present.replid);
+    let recorded = || Some(switch?.fork.as_ref()?.position());
+    let timelines = Timelines::of(group, primary.into_iter().chain([own]));
+    let bytes = seen
+        .into_iter()
+        .chain(recorded())
+        .find_map(|kept| match timelines.compare(&end, &kept) {
+            Relation::Related { own, .. } => Some(own),
+            Relation::Unknown => None,
+        });
+    // Servers without run ids show no forks at all.
+    let may_have_some = own.run_id.is_drawn() && end.offset > Facts::NO_OFFSET;
+    let has_some = bytes.map_or(may_have_some, |bytes| !is_only_pings(bytes, 0));
+    let switch = switch.map(|switch| switch.revision);
+    has_some.then_some(Surplus { switch, bytes })
 }
 
 #[cfg(test)]
@@ -188,18 +201,27 @@ mod tests {
     fn a_replica_has_alone_what_it_received_behind_the_fork() {
         let surplus = |switches, replid, offset| {
             let mut replica = primary(replid, None, 0);
-            (replica.role, replica.replica_offset) = (Role::Replica, offset);
+            (replica.role, replica.replica_offset, replica.primary_offset) = (Role::Replica, offset, offset);
             let mut second = primary("second", Some("first"), 101);
             second.primary_offset = 500;
-            surplus_of_replica(&Group { switches, ..group() }, &replica, &second)
+            let mut group = Group { switches, ..group() };
+            group
+                .members
+                .get_mut(&group.primary)
+                .unwrap()
+                .lineage
+                .clone_from(&second.lineage);
+            let found = surplus_of_replica(&group, &replica, Some(&second));
+            found.map(|found| (found.switch, found.bytes))
         };
         let switch = || vec![switched(5, Some(("first", 101)))];
-        assert_eq!(surplus(switch(), "first", 150), Some((Some(5), 50)));
-        assert_eq!(surplus(vec![], "first", 150), Some((None, 50)));
+        assert_eq!(surplus(switch(), "first", 150), Some((Some(5), Some(50))));
+        assert_eq!(surplus(vec![], "first", 150), Some((None, Some(50))));
+        assert_eq!(surplus(switch(), "restarted", 150), Some((None, None)));
         assert_eq!(surplus(switch(), "first", 100), None, "the primary has it all");
         assert_eq!(surplus(switch(), "first", 114), None, "one PING");
         assert_eq!(surplus(switch(), "second", 600), None, "its INFO is newer");
-        assert_eq!(surplus(switch(), "unknown", 150), None);
+        assert_eq!(surplus(switch(), "from an append-only file", 0), None);
     }
 
     #[test]

@@ -73,11 +73,13 @@ fn successor(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Address> {
 /// have stayed.
 fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts, primary: &Facts) -> bool {
     let has_replicas = |facts| is_followed(builder.group, facts);
-    let own = primary.lineage.as_ref().map(|lineage| &lineage.replid);
+    // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
+    let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(facts));
+    let mut own = primary.lineage.iter().chain(recorded).map(|lineage| &lineage.replid);
     let left = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
     let is_new = !member.promoted && member.quarantine.is_none();
     let is_master = facts.role == Role::Primary && !facts.loading && facts.keys > 0;
-    is_new && is_master && left.is_some_and(|left| Some(left) == own) && (has_replicas(facts) || !has_replicas(primary))
+    is_new && is_master && own.any(|own| Some(own) == left) && (has_replicas(facts) || !has_replicas(primary))
 }
 
 /// Whether instances of the group follow this one.

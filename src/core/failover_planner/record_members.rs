@@ -8,39 +8,28 @@ use std::collections::BTreeMap;
 
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::candidates::selection::PRIORITY_DEFAULT;
-use crate::core::failover_planner::data::{deleted_keys, estimate, freshness, marks, recent_key_counts, waiting};
+use crate::core::failover_planner::data::{estimate, freshness, marks, recent_key_counts, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::{
     copied_other_data, has_id_of_its_own, is_source_of, related, same_replid,
 };
-use crate::core::failover_planner::safety::old_snapshot;
 use crate::core::failover_planner::safety::promoted_abroad::is_promoted_abroad;
+use crate::core::failover_planner::safety::returned_primary;
 use crate::core::failover_planner::safety::stranger::{is_undecided, why_no_orders};
 use crate::core::failover_planner::{Scene, host_names, same_process};
 use crate::core::model::{Address, Age, Aof, Facts, Group, Member, OldCopy, ReplicaLine, Role};
-use crate::core::state::Command;
+use crate::core::state::{Command, EVIDENCE_LEVEL};
 
 /// Period of INFO while a new replica is not in sync yet.
 const JOINING_MS: Age = 1_000;
+/// From this level on, nodes keep which members were promoted by others.
+const PROMOTED_LEVEL: u32 = 5;
 /// Most members of a group that are added from INFO.
 const MEMBERS_MAX: usize = 128;
 
-/// How to treat a primary that came back empty.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Emptiness {
-    /// Its facts are not recorded yet: `emptied_primary` decides first.
-    Suspicious,
-    /// No replica has the data, or no failover is wanted: the facts are recorded.
-    Accepted,
-}
-
 /// Proposes the changes of the members.
-pub(super) fn plan(builder: &mut PlanBuilder<'_>, emptiness: Emptiness) {
-    if emptiness == Emptiness::Suspicious && builder.memory.emptied_at.is_some() {
-        return;
-    }
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let mut changes = changed_members(builder);
-    clear_keys_mark(builder, &mut changes);
     discover(builder, &mut changes);
     watch_new_replicas(builder);
     if changes.is_empty() {
@@ -56,20 +45,6 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>, emptiness: Emptiness) {
         on,
         members: changes,
     });
-}
-
-/// Records restarted replicas only. Nothing else is recorded while the primary is checked for lost data, but a
-/// restarted replica may have the last copy and must become a candidate.
-pub(super) fn record_restarted_replicas(builder: &mut PlanBuilder<'_>) {
-    let mut members = changed_members(builder);
-    members.retain(|address, updated| {
-        let known = builder.group.members.get(address);
-        *address != builder.group.primary && known.is_some_and(|known| known.run_id != updated.run_id)
-    });
-    if !members.is_empty() {
-        let (group, on) = builder.target();
-        builder.propose(Command::Learn { group, on, members });
-    }
 }
 
 /// The record that a chosen member needs to become the candidate, if it lacks that. The state accepts only a recorded process with the
@@ -95,20 +70,6 @@ pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -
     Some(Command::Learn { group, on, members })
 }
 
-/// Records a restarted primary that died while a replica with more was awaited. The replicas that copied it have all its writes.
-pub(super) fn record_lost_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
-    let group = builder.group;
-    let (member, (primary, _)) = group.primary_member().zip(builder.facts(group.primary))?;
-    let mut replicas = group.replicas().filter_map(|(address, _)| builder.facts(*address));
-    let is_copied = replicas.any(|(facts, _)| same_replid(facts.lineage.as_ref(), primary.lineage.as_ref()));
-    let is_unrecorded = builder.memory.returned.is_some() && member.was_restarted(&primary);
-    let updated = member_by_info(builder, group.primary, member, &primary);
-    let updated = updated.filter(|updated| is_unrecorded && is_copied && updated != member)?;
-    let members = [(group.primary, updated)].into();
-    let (group, on) = builder.target();
-    Some(Command::Learn { group, on, members })
-}
-
 /// The changes of recorded members.
 pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address, Member> {
     let mut changes = BTreeMap::new();
@@ -119,7 +80,7 @@ pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address
         let Some((facts, at)) = builder.facts(*address) else {
             continue;
         };
-        if *address == builder.group.primary && old_snapshot::is_undecided(builder) {
+        if *address == builder.group.primary && returned_primary::is_undecided(builder) {
             continue;
         }
         if host_names::address_in_doubt(builder, *address, member, &facts) {
@@ -166,23 +127,6 @@ fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> 
     demoted && address == builder.group.primary && builder.is_connected(address)
 }
 
-/// Clears the mark that the group has keys when its members show that there are none, so that the next leader knows.
-fn clear_keys_mark(builder: &PlanBuilder<'_>, changes: &mut BTreeMap<Address, Member>) {
-    let primary = builder.group.primary;
-    let known = changes.get(&primary).or(builder.group.primary_member());
-    let marked = known.filter(|member| member.non_empty && member.quarantine.is_none());
-    let gone = |_: &&Member| deleted_keys::replicas_show_no_keys(builder) || deleted_keys::no_member_has_keys(builder);
-    if let Some(member) = marked.filter(gone).cloned() {
-        changes.insert(
-            primary,
-            Member {
-                non_empty: false,
-                ..member
-            },
-        );
-    }
-}
-
 /// The member by its INFO; `None` while that is unreliable.
 fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> Option<Member> {
     if facts.loading {
@@ -205,6 +149,7 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
         return primary_by_info(builder, member, facts);
     }
     let synced = in_sync(builder.group, facts)
+        || returned_primary::is_copied_by(builder, facts)
         // The primary died before this was recorded.
         || freshness::is_complete(builder.group, facts)
         || (member.synced && kept_its_data(builder, member, facts));
@@ -226,14 +171,14 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
 }
 
 fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
-    builder.scene.elsewhere.marks_ephemeral() && waiting::is_ephemeral(builder, address)
+    builder.scene.elsewhere.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address)
 }
 
 /// Whether the instance was promoted by others, and is to keep what it has accepted. One that was promoted since the backup that the
 /// state is from may be the primary: `proven` decides that first.
 fn is_promoted(scene: &Scene<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
     let is_decided = !scene.group.unproven || member.promoted;
-    let is_kept = scene.elsewhere.marks_promoted();
+    let is_kept = scene.elsewhere.has_level(PROMOTED_LEVEL);
     is_decided && is_kept && is_promoted_abroad(scene.group, scene.elsewhere, address, facts, scene.times.log)
 }
 
@@ -275,9 +220,15 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) ->
     } else {
         return None;
     };
+    // Without keys, it has lost nothing if it has kept its offset or its append-only file.
+    let was_flushed = match member.was_restarted(facts) {
+        true => facts.aof == Aof::InUse,
+        false => facts.offset() != Facts::NO_OFFSET,
+    };
     Some(Member {
         run_id: Some(facts.run_id.clone()),
         lineage: lineage.clone(),
+        non_empty: facts.keys > 0 || member.non_empty && !was_flushed,
         quarantine: None,
         // It counts if another instance is the primary before this one is reinstated.
         old: member.was_restarted(facts).then_some(OldCopy::Restarted).or(member.old),
@@ -298,7 +249,8 @@ pub(in crate::core) fn in_sync(group: &Group, facts: &Facts) -> bool {
     }
 }
 
-fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+/// Whether a member that was in sync still has that data. A replica keeps it until a new copy has arrived.
+pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
     // One in quarantine may have copied a stranger, and its append-only file does not say whose data that is.
     let had_our_data = member.quarantine.is_none();
     data_descends(builder.group, member, facts) || had_our_data && restarted_with_its_data(builder, member, facts)
@@ -307,9 +259,11 @@ fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> b
 /// Whether a replica was restarted with its own data. Redis stores replication ids in snapshots only: a replica that
 /// loaded its append-only file has a new id and no offset. The data is its own as long as it has copied no instance
 /// since.
-pub(super) fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
     let group = builder.group;
-    let restarted = member.was_restarted(facts);
+    if !member.was_restarted(facts) {
+        return false;
+    }
     let ours = |followed| is_source_of(group, builder.scene.elsewhere, followed);
     // Its first copy may be on its way: until that is there, it has what it had.
     let is_first_copy = facts.primary_link_down_ms.is_none();
@@ -322,11 +276,7 @@ pub(super) fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member
     let follows_group = facts.role == Role::Replica && facts.primary.is_none_or(ours);
     // A static configuration makes it a master at each start.
     let forgot_its_role = facts.role == Role::Primary && facts.aof == Aof::InUse;
-    restarted
-        && (follows_group || forgot_its_role)
-        && copied_nothing
-        && has_data
-        && !has_id_of_others(builder, member, facts)
+    (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, facts)
 }
 
 /// Whether a restarted instance has loaded a copy of other data. The replication id that Redis draws at a start is unique: an id that other

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::model::Group;
+use crate::core::model::{Facts, Group};
 
 /// The pair of replication ids of an instance. It identifies the data set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +34,17 @@ impl Group {
     /// The recorded replication ids of the primary.
     pub fn primary_lineage(&self) -> Option<&Lineage> {
         self.primary_member()?.lineage.as_ref()
+    }
+
+    /// Whether the data of an instance descends from a timeline that the primary is on, or was.
+    pub fn has_history_of(&self, facts: &Facts) -> bool {
+        let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
+        let left = self
+            .switches
+            .iter()
+            .filter_map(|switch| Some(&switch.fork.as_ref()?.replid));
+        let mut known = present.chain(&self.histories).chain(left);
+        known.any(|id| facts.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
     }
 
     /// Keeps the former ids of `before`, and those that its primary had on record and has not now.

@@ -193,7 +193,7 @@ pub(super) fn must_detach(
     if is_former && !same_process && facts.role == Role::Primary {
         // No proxy uses it any more. Later the address may have a new owner, whose data is its own.
         let is_soon = began(state, facts) <= membership.since.0 + RESTARTED_MS;
-        return (is_soon || has_history_of(group, facts)) && is_restarted(state, group, membership.since, facts);
+        return (is_soon || group.has_history_of(facts)) && is_restarted(state, group, membership.since, facts);
     }
     membership.held.is_some() && same_process && follows_group && !facts.primary_link_up
 }
@@ -202,23 +202,13 @@ pub(super) fn must_detach(
 /// containers begin with the files of their image. Proxies that do not follow yet still write there, so that the address has no new
 /// owner but one with data of its own.
 fn is_restarted(state: &State, group: &Group, since: Timestamp, facts: &Facts) -> bool {
-    let has_other_data = matches!(facts.loaded, Loaded::Snapshot(keys) if keys > 0) && !has_history_of(group, facts);
+    let has_other_data = matches!(facts.loaded, Loaded::Snapshot(keys) if keys > 0) && !group.has_history_of(facts);
     facts.role == Role::Primary && began(state, facts) + START_MS >= since.0 && !has_other_data
 }
 
 /// When a process was started.
 fn began(state: &State, facts: &Facts) -> Age {
     state.header().now.0.saturating_sub(facts.uptime_s * 1_000)
-}
-
-/// Whether the data of an instance is from a history that the group has, or had.
-fn has_history_of(group: &Group, facts: &Facts) -> bool {
-    let forks = group.switches.iter().filter_map(|switch| switch.fork.as_ref());
-    let known = group.primary_member().and_then(|member| member.lineage.as_ref());
-    facts.lineage.as_ref().is_some_and(|its| {
-        let is_known = |id| group.histories.contains(id) || forks.clone().any(|fork| fork.replid == *id);
-        known.is_some_and(|known| known.related(its)) || its.ids().any(is_known)
-    })
 }
 
 /// Whether this is the former primary of a group that was split: by its process, by its data, or because it was put aside. Another server
@@ -230,7 +220,7 @@ pub fn is_former_primary(state: &State, group: &Group, facts: &Facts) -> bool {
         left.or_else(|| membership.joining.get(&address).map(|joining| &joining.run_id))
     });
     let is_it = facts.run_id.is_drawn() && process == Some(&facts.run_id);
-    is_it || facts.is_detached() || has_history_of(group, facts)
+    is_it || facts.is_detached() || group.has_history_of(facts)
 }
 
 /// Whether the order of a visit may be written now. `facts` is the last INFO on its connection.

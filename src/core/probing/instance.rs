@@ -145,13 +145,15 @@ impl InstanceProbe {
     pub fn new(address: Address, phase: Phase, context: GroupContext, turn: &Turn<'_>) -> Self {
         let now = turn.now;
         let rules = following::rules(&context.group, address, ProbeLevel::Near, turn);
+        let mut sighting = SightingBuilder::new(now);
+        sighting.inherit(context.moved.get(&address), None);
         Self {
             address,
             phase,
             context,
             runtime_settings: turn.runtime_settings.clone(),
             detector: FailureDetector::new(rules, now),
-            sighting: SightingBuilder::new(now),
+            sighting,
             connections: [Connection::None; 2],
             main: Slot::A,
             pause: Pause::default(),
@@ -171,7 +173,11 @@ impl InstanceProbe {
         let mut before = None;
         match happening {
             Happening::Time => {}
-            Happening::Context(context) => before = Some(std::mem::replace(&mut self.context, context)),
+            Happening::Context(context) => {
+                let [new, old] = [&context, &self.context].map(|context| context.moved.get(&self.address));
+                self.sighting.inherit(new, old);
+                before = Some(std::mem::replace(&mut self.context, context));
+            }
             Happening::Connected(slot) => self.connected(slot, turn),
             Happening::Ended(slot, failure) => self.ended(slot, &failure, turn),
             Happening::Answered(slot, request, answer) => self.answered(slot, request, answer, turn),
@@ -382,9 +388,10 @@ impl InstanceProbe {
         turn.actions.extend(event.map(Action::Announce));
     }
 
-    /// The other probes of the group go by what this one thinks, if the instance is the primary.
+    /// The other probes of the group go by what this one thinks, if it watches the address that clients get. Probes at two addresses of
+    /// the primary would overrule each other for ever.
     fn suspect(&mut self, turn: &mut Turn<'_>) {
-        if self.detector.rules().recorded != Role::Primary {
+        if self.address != self.context.group.primary {
             return;
         }
         let is_down = self.detector.verdict().is_down();

@@ -25,6 +25,8 @@ pub struct Roster {
 /// What is to change about the probes. Carried out in the given order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RosterChange {
+    /// Named members have other addresses, by their former ones: [`GroupContext::hand_over`](super::GroupContext::hand_over).
+    Move(GroupId, Vec<(Address, Address)>),
     /// End the probe of an instance that does not belong to its group any more.
     Stop(GroupId, Address),
     /// A group is new, or its probes go by something else from now on.
@@ -95,6 +97,17 @@ impl Roster {
         if known.is_some_and(|known| Arc::ptr_eq(known, group) && before.levels(known) == levels) {
             return;
         }
+        let moves = known
+            .into_iter()
+            .flat_map(|known| &known.hosts)
+            .filter_map(|(from, host)| {
+                let to = group.member_named(host, from.port)?;
+                (to != *from).then_some((*from, to))
+            });
+        let moves = Vec::from_iter(moves);
+        if !moves.is_empty() {
+            changes.push(RosterChange::Move(group.id, moves));
+        }
         let watched = |address: &Address| known.is_some_and(|known| known.has_address(*address));
         let gone = known.into_iter().flat_map(|known| known.addresses());
         let gone = gone.filter(|address| !group.has_address(**address));
@@ -124,6 +137,7 @@ mod tests {
     fn follow(roster: &mut Roster, state: &Arc<State>, leader: NodeId) -> Vec<String> {
         let changes = roster.follow(state.clone(), Some(leader), NOW);
         let shown = changes.into_iter().map(|change| match change {
+            RosterChange::Move(_, moves) => format!("move {}", moves.len()),
             RosterChange::Stop(_, address) => format!("stop {}", address.port),
             RosterChange::Follow(group, levels) => format!("follow {} {:?}", group.primary.port, levels.replicas),
             RosterChange::Start(_, address, _) => format!("start {}", address.port),

@@ -57,6 +57,18 @@ impl SightingBuilder {
         }
     }
 
+    /// Continues the history of a member that has `moved` to this address, unless that was `known` before.
+    pub(super) fn inherit(&mut self, moved: Option<&Arc<Sighting>>, known: Option<&Arc<Sighting>>) {
+        if let Some(former) = moved.filter(|moved| !known.is_some_and(|known| Arc::ptr_eq(known, moved))) {
+            (self.sighting.written, self.sighting.in_sync_at) = (former.written.clone(), former.in_sync_at);
+            if self.sighting.link == LinkState::Disconnected {
+                // That INFO is of the member which had the address before.
+                (self.sighting.facts, self.sighting.facts_at, self.sighting.info) = (None, None, None);
+            }
+            self.changed = true;
+        }
+    }
+
     /// Something was answered.
     pub(super) fn replied(&mut self, now: Instant) {
         self.changed |= put(&mut self.sighting.reply_at, now) | put(&mut self.sighting.refused, false);

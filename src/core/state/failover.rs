@@ -90,9 +90,15 @@ pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<
     if !may_open {
         return Err(Rejection::Invalid);
     }
-    check_candidate(&group, opening, opening.candidate, opening.run_id)?;
+    // A primary that others made a replica may be reinstated, but there is no switchover to the present primary.
+    let may_reinstate = match opening.kind {
+        FailoverKind::Automatic => true,
+        FailoverKind::Operator => change.level() >= EVIDENCE_LEVEL,
+        FailoverKind::Emptied | FailoverKind::Coordinated => false,
+    };
+    check_candidate(&group, may_reinstate, opening.candidate, opening.run_id)?;
     if let Some(twin) = opening.twin {
-        check_candidate(&group, opening, twin.address, &twin.run_id)?;
+        check_candidate(&group, false, twin.address, &twin.run_id)?;
         if !splits::is_wanted(change.state, &group, opening.candidate, twin) {
             return Err(Rejection::Moved);
         }
@@ -129,11 +135,9 @@ pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<
 }
 
 /// *Proven data*: never an instance that was not in sync, is quarantined, or is another process than the planned one.
-fn check_candidate(group: &Group, opening: &Opening<'_>, candidate: Address, run_id: &RunId) -> Result<(), Rejection> {
+fn check_candidate(group: &Group, may_reinstate: bool, candidate: Address, run_id: &RunId) -> Result<(), Rejection> {
     let member = group.members.get(&candidate).ok_or(Rejection::NotACandidate)?;
-    // A primary that was made a replica by others may be reinstated, but a planned failover to the present primary is none.
-    let reinstated = candidate == group.primary;
-    let good = (!reinstated || opening.kind == FailoverKind::Automatic)
+    let good = (candidate != group.primary || may_reinstate)
         && member.synced
         && member.quarantine.is_none()
         && member.run_id.as_ref() == Some(run_id);

@@ -225,14 +225,15 @@ impl State {
 /// A former primary may have followed the next one since, and another server may have its address by now. So a master there is not known
 /// by the time of the switch.
 fn forget_since_when(group: &mut Group) {
-    let Group { members, switches, .. } = group;
-    for (address, member) in members {
-        let replaced = switches.iter().rfind(|switch| switch.from == *address);
+    for address in Vec::from_iter(group.members.keys().copied()) {
+        let replaced_at = group.switches_from(address).next_back().map(|switch| switch.at);
         let is_of_switch = |old: &OldCopy| match old {
-            OldCopy::Since(since) => replaced.is_some_and(|switch| *since <= switch.at),
+            OldCopy::Since(since) => replaced_at.is_some_and(|at| *since <= at),
             OldCopy::Restarted => false,
         };
-        if member.old.as_ref().is_some_and(is_of_switch) {
+        if let Some(member) = group.members.get_mut(&address)
+            && member.old.as_ref().is_some_and(is_of_switch)
+        {
             member.old = Some(OldCopy::Restarted);
         }
     }

@@ -81,6 +81,16 @@ impl Roster {
         self.shared.name_links(&state);
         for change in self.wanted.follow(state, leader, self.shared.clock.now()) {
             match change {
+                RosterChange::Move(group, moves) => {
+                    let seen = self.shared.board.sightings(group);
+                    if let Some(watched) = self.groups.get(&group) {
+                        // The probes are woken once the context has the new addresses.
+                        watched.context.send_if_modified(|context| {
+                            context.hand_over(&moves, &seen);
+                            false
+                        });
+                    }
+                }
                 RosterChange::Stop(group, address) => {
                     let watched = self.groups.get_mut(&group);
                     // The change of the context that follows wakes the task.

@@ -120,7 +120,7 @@ impl Fenced {
         let answers = itself && server.alive() && !server.hung(now) && !server.loading(now);
         // Another process in its place is not who it is meant for, and does not carry it out (invariant `fence`):
         // between the restart and the news of it nobody can know.
-        let meant = fleet.servers[candidate].run_id() == failover.candidate_run_id;
+        let meant = fleet.servers[candidate].running && fleet.servers[candidate].run_id() == failover.candidate_run_id;
         // A successor that finds it promoted already gives the order again.
         let first = candidate != old && meant && !fleet.servers[candidate].is_primary();
         if !first || !answers || now >= opened_at + limit_ms {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Group, RunId};
+use cfgserver_core::core::model::Group;
 
 use super::limits::Limit;
 use super::{Invariant, Scene};
@@ -12,8 +12,8 @@ use crate::redis::{Fleet, Index};
 
 #[derive(Default)]
 pub(super) struct Foreign {
-    /// Processes that ran at the address of a primary: clients have used them as that.
-    primaries: BTreeSet<RunId>,
+    /// The origins of data sets that were served at the address of a primary: clients have used them as the group's.
+    primaries: BTreeSet<u32>,
 }
 
 impl Invariant for Foreign {
@@ -24,9 +24,10 @@ impl Invariant for Foreign {
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
         match fact {
             Fact::Committed { before, .. } => {
-                let primaries = before.groups().filter_map(|group| scene.server_at(group.primary));
-                let strangers = primaries.filter(|server| server.is_stranger && server.running);
-                self.primaries.extend(strangers.map(|server| server.run_id()));
+                let fleet = scene.fleet();
+                let primaries = before.groups().filter_map(|group| fleet.at(group.primary));
+                let strangers = primaries.filter(|who| fleet.servers[*who].is_stranger && fleet.servers[*who].running);
+                self.primaries.extend(strangers.map(|who| fleet.origin_of_data(who)));
                 Ok(())
             }
             Fact::OrderSent {
@@ -52,12 +53,14 @@ impl Invariant for Foreign {
                 {
                     None => Ok(()),
                     Some(who)
-                        if Limit::StrangerAsPrimary
-                            .applies(scene, self.primaries.contains(run_id) || shares_data(fleet, group, who)) =>
+                        if Limit::StrangerAsPrimary.applies(
+                            scene,
+                            self.primaries.contains(&fleet.origin_of_data(who)) || shares_data(fleet, group, who),
+                        ) =>
                     {
                         Ok(())
                     }
-                    Some(who) if Limit::StrangerLikeMember.applies(scene, looks_like_member(fleet, group, who)) => {
+                    Some(who) if Limit::StrangerLikeMember.applies(scene, looks_like_member(scene, group, who)) => {
                         Ok(())
                     }
                     Some(who) => Err(format!(
@@ -78,9 +81,12 @@ fn shares_data(fleet: &Fleet, group: &Group, who: Index) -> bool {
     others.any(|other| fleet.origin_of_data(other) == fleet.origin_of_data(who))
 }
 
-/// Whether a stranger shows nothing but its keys, and has the same workload or the address of a former primary.
-fn looks_like_member(fleet: &Fleet, group: &Group, who: Index) -> bool {
-    let server = &fleet.servers[who];
+/// Whether a stranger shows nothing but its keys, and has the same workload or the address of a former primary. Nodes that were restored
+/// during an outage have no key counts to compare with, and a second stranger has as many keys.
+fn looks_like_member(scene: &dyn Scene, group: &Group, who: Index) -> bool {
+    let server = &scene.fleet().servers[who];
     let was_primary = group.switches.iter().any(|switch| switch.from == server.address);
-    !server.shows_origin() && (server.home.is_some() || was_primary)
+    let mut others = group.members.keys().filter(|other| **other != server.address);
+    let has_twin = others.any(|other| scene.server_at(*other).is_some_and(|other| other.is_stranger));
+    !server.shows_origin() && (server.home.is_some() || was_primary || group.unproven || has_twin)
 }

@@ -1,15 +1,20 @@
 //! A primary that is back is replaced for its data only by an instance that has writes which it lacks, and that is not stale itself.
 
+use std::collections::BTreeMap;
+
 use cfgserver_core::core::model::FailoverKind;
 
-use super::limits::Limit;
+use super::limits::{KNOWN_MS, Limit};
 use super::old_data::stale_after_ms;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::Replica;
+use crate::redis::{Index, Replica};
 
 #[derive(Default)]
-pub(super) struct Kept;
+pub(super) struct Kept {
+    /// When instances last loaded a copy. INFO from just before shows the data that they had.
+    overwritten_at: BTreeMap<Index, u64>,
+}
 
 impl Invariant for Kept {
     fn name(&self) -> &'static str {
@@ -17,6 +22,9 @@ impl Invariant for Kept {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        if let Fact::Overwritten(overwritten) = fact {
+            self.overwritten_at.insert(overwritten.who, scene.now());
+        }
         let Fact::Opening {
             group,
             kind: FailoverKind::Emptied,
@@ -36,6 +44,10 @@ impl Invariant for Kept {
         };
         let (server, deposed) = (&fleet.servers[chosen], &fleet.servers[primary]);
         let is_as_seen = deposed.serves(scene.now())
+            && self
+                .overwritten_at
+                .get(&chosen)
+                .is_none_or(|at| at + KNOWN_MS < scene.now() || *at < deposed.started_at)
             && server.running
             && server.run_id() == *run_id
             && matches!(server.replica, Replica::Down | Replica::Transfer { .. });
@@ -50,7 +62,7 @@ impl Invariant for Kept {
         }
         if fleet.has_more_than(chosen, primary) == 0 {
             return Err(format!(
-                "{} replaces {}, which has all its writes",
+                "{} with {offered:?} replaces {} with {kept:?}, which has all its writes",
                 server.name, deposed.name
             ));
         }

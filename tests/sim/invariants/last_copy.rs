@@ -15,6 +15,8 @@ use crate::redis::{Index, Overwritten, Server};
 pub(super) struct LastCopy {
     /// The last order to follow that each instance has carried out.
     orders: BTreeMap<Index, Follow>,
+    /// When each instance last loaded a copy.
+    overwritten_at: BTreeMap<Index, u64>,
     /// When each group last reported a loss.
     reported_at: BTreeMap<GroupId, u64>,
     /// Processes whose loss was reported. Without a stream to count, a second report would say the same.
@@ -84,7 +86,12 @@ impl Invariant for LastCopy {
                     }
                 }
             }
-            Fact::Overwritten(overwritten) if overwritten.ordered => self.overwritten(scene, overwritten),
+            Fact::Overwritten(overwritten) => {
+                self.overwritten_at.insert(overwritten.who, scene.now());
+                if overwritten.ordered {
+                    self.overwritten(scene, overwritten);
+                }
+            }
             _ => {}
         }
         Ok(())
@@ -103,8 +110,14 @@ impl LastCopy {
         scene.judges(self.name());
         let servers = &scene.fleet().servers;
         let (who, source) = (&servers[overwritten.who], &servers[overwritten.source]);
-        // The order was for a source that has restarted since, and may have had these writes.
-        let is_ordered = source.started_at == order.source_started_at && source.started_at + KNOWN_MS < order.sent_at;
+        // The order was for a source that has restarted or loaded other data since, and may have had these writes.
+        let is_replaced = self
+            .overwritten_at
+            .get(&overwritten.source)
+            .is_some_and(|at| *at > order.sent_at);
+        let is_ordered = !is_replaced
+            && source.started_at == order.source_started_at
+            && source.started_at + KNOWN_MS < order.sent_at;
         let Some(lost) = overwritten.last_copies.filter(|_| overwritten.had_keys && is_ordered) else {
             return;
         };

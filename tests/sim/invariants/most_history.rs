@@ -6,6 +6,7 @@
 use cfgserver_core::core::model::{Automatic, Group, LinkState, Mode, NodeId, Verdict};
 use cfgserver_core::core::state::Command;
 
+use super::limits::Limit;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
 use crate::redis::Index;
@@ -71,6 +72,9 @@ fn settled_on(
     let fleet = scene.fleet();
     let shows_it = |who: Index| fleet.servers[who].shows_origin();
     if !shows_it(primary) || !fleet.servers[primary].alive() || !fleet.servers[primary].is_primary() {
+        return Ok(());
+    }
+    if Limit::StrangerAsPrimary.applies(scene, fleet.servers[primary].is_stranger) {
         return Ok(());
     }
     scene.judges("whoever has most of the history is the primary");

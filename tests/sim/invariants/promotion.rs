@@ -103,10 +103,19 @@ impl Promotion {
             let is_candidate = other.alive() && other.was_in_sync && other.priority > 0 && other.home == instance.home;
             is_candidate && fleet.keys(who) > 0
         };
-        let others_have = is_unwritten && fleet.servers.iter().enumerate().any(has_keys);
+        let other = fleet
+            .servers
+            .iter()
+            .enumerate()
+            .find(|other| is_unwritten && has_keys(*other));
         let promoted = instance.is_primary() && !was_primary;
-        if keys == 0 && others_have && promoted && self.replaced.known_to_be_lost(scene, server) {
-            return Err(format!("{} has no data and was promoted", instance.name));
+        if let Some((_, other)) =
+            other.filter(|_| keys == 0 && promoted && self.replaced.known_to_be_lost(scene, server))
+        {
+            return Err(format!(
+                "{} has no data and was promoted, while {} has keys",
+                instance.name, other.name
+            ));
         }
         Ok(())
     }

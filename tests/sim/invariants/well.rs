@@ -4,7 +4,7 @@
 use cfgserver_core::core::model::{Address, Automatic, Group, Identity, Mode, Timestamp};
 use cfgserver_core::core::state::{Regions, State};
 
-use super::limits::Limit;
+use super::limits::{KNOWN_MS, Limit};
 use super::{Scene, brake, nodes};
 use crate::redis::{Index, Replica, Server};
 
@@ -73,8 +73,9 @@ fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
     }
     let follows_outsider = instance
         .follows
-        .is_some_and(|source| !group.members.contains_key(&source));
-    if Limit::UnknownSource.applies(scene, follows_outsider && instance.running && instance.link_up()) {
+        .is_some_and(|source| group.members.get(&source).is_none_or(|member| member.run_id.is_none()));
+    let has_copied = instance.link_up() || instance.was_overwritten;
+    if Limit::UnknownSource.applies(scene, follows_outsider && instance.running && has_copied) {
         return Ok(());
     }
     if !serves {
@@ -156,9 +157,18 @@ fn needs_operator(scene: &dyn Scene, group: &Group, (address, who): (Address, In
     let is_unknown = server
         .follows
         .is_some_and(|source| !group.members.contains_key(&source));
-    let has_only_keys = fleet.keys(who) > 0 && fleet.keys(primary) == 0 && !fleet.servers[primary].was_in_sync;
+    let has_copied_others = server.link_up() && server.lineage != fleet.servers[primary].lineage;
+    let stays_empty =
+        fleet.keys(primary) == 0 && (fleet.has_nothing(primary) || scene.now() - fleet.changed_at(primary) > KNOWN_MS);
+    let has_only_keys = fleet.keys(who) > 0 && stays_empty && !fleet.servers[primary].was_in_sync;
     let recorded = group.members[&address].run_id.as_ref();
     let missed_a_process = (1..server.starts.saturating_sub(1)).any(|start| Some(&server.run_id_of(start)) == recorded);
+    let is_promoted_unseen = server.promoted_by_hand && recorded != Some(&server.run_id());
+    let was_switched_to = group
+        .switches
+        .iter()
+        .any(|switch| switch.to_run_id.as_ref() == recorded);
+    let has_unseen_history = server.second_lineage.is_some() && server.second_lineage == server.promoted_lineage;
     let mut followers = fleet
         .servers
         .iter()
@@ -172,8 +182,18 @@ fn needs_operator(scene: &dyn Scene, group: &Group, (address, who): (Address, In
             server.is_primary() && group.members[&address].run_id.is_none(),
         ),
         (Limit::WrittenBeforeRepair, is_written && !server.was_in_sync),
-        (Limit::UnknownSource, is_unknown && !server.was_in_sync),
-        (Limit::RestartedUnseen, server.is_primary() && missed_a_process),
+        (
+            Limit::UnknownSource,
+            is_unknown && (!server.was_in_sync || has_copied_others),
+        ),
+        (
+            Limit::RestartedUnseen,
+            server.is_primary() && (missed_a_process || is_promoted_unseen),
+        ),
+        (
+            Limit::PromotedUnseen,
+            server.is_primary() && has_unseen_history && !was_switched_to,
+        ),
         (Limit::UnknownSource, server.is_primary() && feeds_outsider),
         (
             Limit::AfterRestore,

@@ -52,6 +52,11 @@ impl Node {
         let (state, leader) = (self.state.clone(), self.view.leader);
         for change in self.probes.wanted.follow(state, leader, Instant(core.now)) {
             match change {
+                RosterChange::Move(id, moves) => {
+                    if let Some((watched, seen)) = self.probes.groups.get_mut(&id).zip(self.seen.0.get(&id)) {
+                        watched.context.hand_over(&moves, seen);
+                    }
+                }
                 RosterChange::Stop(id, address) => {
                     let watched = self.probes.groups.get_mut(&id);
                     if let Some(probe) = watched.and_then(|watched| watched.probes.remove(&address)) {

@@ -73,6 +73,9 @@ impl Fleet {
     fn carry_out(&mut self, who: Index, conn: u64, words: &[String], now: u64) -> Answer {
         let parts: Vec<&str> = words.iter().map(String::as_str).collect();
         match parts.as_slice() {
+            ["INFO", "commandstats"] => {
+                Answer::bulk(format!("cmdstat_set:calls={},usec=0\r\n", self.servers[who].changes))
+            }
             ["INFO", ..] => Answer::bulk(self.info(who, now)),
             ["PING"] => Answer::Simple("PONG".into()),
             ["SLAVEOF", ..] if self.servers[who].failing_over.is_some() => {

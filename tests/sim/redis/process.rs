@@ -90,8 +90,9 @@ impl Fleet {
                 server.second_lineage = None;
                 if server.appends {
                     server.lineage = fresh;
-                    server.place_lost = true;
                 }
+                // Before Redis 4 a snapshot has no offset either.
+                server.place_lost |= server.appends || server.version.starts_with('2');
             }
         } else {
             server.last_full_sync = None;

@@ -365,7 +365,7 @@ impl Fleet {
         server.generation += 1;
         server.second_lineage = Some(lineage);
         server.second_offset = offset;
-        server.lineage = branch;
+        (server.lineage, server.promoted_lineage) = (branch, Some(branch));
         server.written.clear();
         server.place_lost = false;
         self.pass_on(who, branch);

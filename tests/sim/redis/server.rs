@@ -40,6 +40,8 @@ pub(crate) struct Server {
     pub(crate) ordered_to_follow: bool,
     /// It is a primary because somebody said so, and not cfgserver.
     pub(crate) promoted_by_hand: bool,
+    /// The stream that its last promotion began.
+    pub(crate) promoted_lineage: Option<u32>,
     pub(crate) replica: Replica,
     /// Raised with each change of its replication: what was planned before is void.
     pub(crate) generation: u32,
@@ -167,6 +169,7 @@ impl Server {
             saved_follows: None,
             ordered_to_follow: false,
             promoted_by_hand: false,
+            promoted_lineage: None,
             replica: Replica::Down,
             generation: 0,
             link_lost_at: None,

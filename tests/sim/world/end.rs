@@ -9,6 +9,8 @@ use crate::pool::PARTED;
 
 /// How long after the faults everything must be well again, but for what `Quiet` counts.
 const QUIET_MS: u64 = 60_000;
+/// A named limit excuses a group only after this time: until then the situation may resolve.
+const EXCUSED_MS: u64 = 30_000;
 /// How often that is looked at.
 pub(super) const LOOK_MS: u64 = 200;
 
@@ -38,7 +40,17 @@ impl Simulation {
             .lawful_ms
             .max(lawful_wait_ms(&stage, wall.unwrap_or_default()));
         let limit = QUIET_MS + started_ms + self.quiet.lawful_ms;
-        match self.invariants.all_is_well(&stage) {
+        let judged = self.core.judged.borrow().clone();
+        let well = self.invariants.all_is_well(&stage);
+        let is_excused = *self.core.judged.borrow() != judged;
+        if is_excused && (waited < EXCUSED_MS || well.is_err()) {
+            self.core.judged.replace(judged);
+        }
+        match well {
+            Ok(()) if is_excused && waited < EXCUSED_MS => {
+                self.core.after(LOOK_MS, Event::Look);
+                Ok(())
+            }
             Ok(()) => {
                 self.invariants.at_the_end(&stage)?;
                 self.finished = true;

@@ -50,11 +50,6 @@ pub enum Purpose {
     OldData,
     /// The same, to a member that the operator names: any reachable one is accepted.
     Override,
-    /// The primary lost its data. INFO of replicas from before that does not count.
-    Emptied {
-        /// When that was noticed.
-        since: Instant,
-    },
     /// The primary is back with less than a replica has. INFO from before that does not count.
     Returned {
         /// When that was noticed.
@@ -65,7 +60,7 @@ pub enum Purpose {
 impl Purpose {
     /// Whether the replica with most of the history is wanted, whatever speaks for another one.
     pub(super) fn wants_most(self) -> bool {
-        matches!(self, Self::Emptied { .. } | Self::Returned { .. }) || self.accepts_old_data()
+        matches!(self, Self::Returned { .. }) || self.accepts_old_data()
     }
 
     pub(in crate::core::failover_planner) fn accepts_old_data(self) -> bool {
@@ -461,7 +456,7 @@ fn check_age(builder: &PlanBuilder<'_>, purpose: Purpose, facts_at: Instant) -> 
         | Purpose::Twin
         | Purpose::OldData
         | Purpose::Override => age <= INFO_AGE_MS_PEACE,
-        Purpose::Emptied { since } | Purpose::Returned { since } => facts_at >= since,
+        Purpose::Returned { since } => facts_at >= since,
     };
     if good { Ok(()) } else { Err(Unfit::InfoTooOld) }
 }

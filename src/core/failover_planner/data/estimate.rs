@@ -4,7 +4,7 @@
 //! and protect data from being overwritten.
 
 use crate::core::failover_planner::data::missing_keys::KEY_BYTES;
-use crate::core::model::{Age, Facts, GroupConfig, KeyCount, Loaded};
+use crate::core::model::{Age, Aof, Facts, GroupConfig, KeyCount, Loaded};
 
 /// Data is stale if it lacks the writes of this many times down-after (Sentinel's rule)...
 const STALE_DOWN_AFTERS: u64 = 10;
@@ -44,6 +44,15 @@ pub(in crate::core::failover_planner) fn may_have_started_empty(facts: &Facts) -
     facts.loaded == Loaded::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
 }
 
+/// How many keys a process has loaded, as far as its version shows that. Clients have written the others.
+pub(in crate::core::failover_planner) fn loaded_keys(facts: &Facts) -> u64 {
+    match facts.loaded {
+        _ if facts.loaded_nothing() => 0,
+        Loaded::Snapshot(keys) | Loaded::AtLeast(keys) => keys,
+        Loaded::Unknown => facts.keys,
+    }
+}
+
 pub(in crate::core::failover_planner) fn is_far_fewer(keys: u64, than: u64) -> bool {
     keys < than / FAR_FEWER
 }
@@ -62,26 +71,52 @@ pub(in crate::core::failover_planner) fn has_lost_keys(
     may_be_new: bool,
 ) -> bool {
     let expected = fewest_lasting(lately).map_or(lasting(other), |fewest| fewest.min(lasting(other)));
-    let lacks_lasting = lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
+    // An append-only file lacks the last second at most.
+    let is_comparable = restarted.aof != Aof::InUse || expected > FEW_KEYS;
+    let lacks_lasting = is_comparable && lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
     lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
 /// Whether a file without a history may hold the data of a group that had these key counts lately.
 pub(in crate::core::failover_planner) fn resembles(facts: &Facts, lately: &[KeyCount]) -> bool {
     let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
-    !is_too_small && !has_far_more(facts, lately)
+    !is_too_small && !is_far_more(facts.keys, lately)
 }
 
-/// Whether an instance has far more keys than a group can have had lately. A count that swings may have peaked between two samples, by
+/// Whether these are far more keys than a group can have had lately. A count that swings may have peaked between two samples, by
 /// as many keys as the replication stream had room for.
-pub(in crate::core::failover_planner) fn has_far_more(facts: &Facts, lately: &[KeyCount]) -> bool {
-    let range = |of: fn(&KeyCount) -> u64| lately.iter().map(of).min().zip(lately.iter().map(of).max());
-    let Some(((fewest, most), (first, last))) = range(|count| count.keys).zip(range(|count| count.offset)) else {
+pub(in crate::core::failover_planner) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
+    let Some(((_, most), (first, last))) = range(lately, |count| count.keys).zip(range(lately, |count| count.offset))
+    else {
         return false;
     };
-    let may_swing = most <= FEW_KEYS || is_far_fewer(fewest, most);
-    let unseen = if may_swing { (last - first) / KEY_BYTES } else { 0 };
-    is_far_fewer(most.max(FEW_KEYS).saturating_add(unseen), facts.keys)
+    let unseen = if may_swing(lately) {
+        (last - first) / KEY_BYTES
+    } else {
+        0
+    };
+    is_far_fewer(most.max(FEW_KEYS).saturating_add(unseen), keys)
+}
+
+/// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes after the last count.
+pub(in crate::core::failover_planner) fn is_too_large_for_former_primary(
+    facts: &Facts,
+    lately: &[KeyCount],
+    unseen: u64,
+) -> bool {
+    let keys = loaded_keys(facts).saturating_sub(unseen / KEY_BYTES);
+    // Producers may have filled its queue since, which an append-only file does not show.
+    let may_be_filled = facts.loaded == Loaded::Unknown && may_swing(lately);
+    is_far_more(if may_be_filled { keys / NEGLIGIBLE_PART } else { keys }, lately)
+}
+
+/// Whether these may be the key counts of a queue.
+fn may_swing(lately: &[KeyCount]) -> bool {
+    range(lately, |count| count.keys).is_none_or(|(fewest, most)| most <= FEW_KEYS || is_far_fewer(fewest, most))
+}
+
+fn range(counts: &[KeyCount], of: fn(&KeyCount) -> u64) -> Option<(u64, u64)> {
+    counts.iter().map(of).min().zip(counts.iter().map(of).max())
 }
 
 fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
@@ -120,10 +155,20 @@ mod tests {
 
     #[test]
     fn a_queue_may_have_peaked_between_two_samples_and_a_steady_data_set_has_not() {
-        assert!(has_far_more(&with_keys(500), &counts([100, 100, 100])));
-        assert!(!has_far_more(&with_keys(500), &counts([100, 0, 20])));
-        assert!(!has_far_more(&with_keys(500), &counts([0, 0, 0])));
-        assert!(has_far_more(&with_keys(5_000), &counts([0, 0, 0])));
+        assert!(is_far_more(500, &counts([100, 100, 100])));
+        assert!(!is_far_more(500, &counts([100, 0, 20])));
+        assert!(!is_far_more(500, &counts([0, 0, 0])));
+        assert!(is_far_more(5_000, &counts([0, 0, 0])));
+    }
+
+    #[test]
+    fn a_former_primary_may_have_a_full_queue_or_writes_from_after_the_last_count() {
+        let is_too_large =
+            |keys, lately, unseen| is_too_large_for_former_primary(&with_keys(keys), &counts(lately), unseen);
+        assert!(is_too_large(500, [100, 100, 100], 0));
+        assert!(!is_too_large(500, [100, 100, 100], 6_000));
+        assert!(!is_too_large(50_000, [100, 0, 20], 0));
+        assert!(is_too_large(500_000, [100, 0, 20], 0));
     }
 
     #[test]

@@ -6,9 +6,9 @@ use crate::core::failover_planner::data::marks::absent_since;
 use crate::core::failover_planner::data::missing_keys::is_only_pings;
 use crate::core::failover_planner::data::{Grade, Replica, recent_key_counts, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::safety::identity::same_replid;
 use crate::core::failover_planner::{Purpose, Unfit};
 use crate::core::model::{Age, Aof, Facts, Group, Instant, OldCopy, Position, Role, Verdict};
+use crate::core::state::OLD_COPIES_LEVEL;
 
 /// Redis reports in whole seconds since when a link is down.
 const LINK_ROUNDING_MS: Age = 2_000;
@@ -56,7 +56,7 @@ pub(super) fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Re
 fn is_restarted(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
     let never_connected =
         facts.role == Role::Replica && facts.primary_link_down_ms.is_none() && facts.run_id.is_drawn();
-    let is_unmarked = never_connected && !builder.scene.elsewhere.marks_old_copies();
+    let is_unmarked = never_connected && !builder.scene.elsewhere.has_level(OLD_COPIES_LEVEL);
     let is_marked = member.old == Some(OldCopy::Restarted) || member.was_restarted(facts);
     is_unmarked || is_marked && !is_complete(builder.group, facts)
 }
@@ -160,13 +160,20 @@ pub(in crate::core::failover_planner) fn is_leftover(builder: &PlanBuilder<'_>, 
         && !has_recent_offset(builder, replica.facts)
 }
 
-/// Whether this process has had a complete copy of the present history of the group, and still knows its place in it.
+/// Whether this process has had a complete copy of the present timeline of the group, and still knows its place in it.
 /// Then its data is what the primary had at that offset, also if that was nothing.
 pub(in crate::core::failover_planner) fn is_complete(group: &Group, facts: &Facts) -> bool {
+    group
+        .primary_lineage()
+        .is_some_and(|ours| is_complete_copy(&ours.replid, facts))
+}
+
+/// The same for any timeline.
+pub(in crate::core::failover_planner) fn is_complete_copy(replid: &str, facts: &Facts) -> bool {
     let was_connected = facts.primary_link_up || facts.primary_link_down_ms.is_some();
     let has_place = facts.replica_offset != Facts::NO_OFFSET && !facts.is_copying();
-    let is_ours = same_replid(facts.lineage.as_ref(), group.primary_lineage());
-    facts.role == Role::Replica && was_connected && has_place && is_ours
+    let is_its = facts.lineage.as_ref().is_some_and(|its| *its.replid == *replid);
+    facts.role == Role::Replica && was_connected && has_place && is_its
 }
 
 /// Whether the replica has a complete copy of the group's history, and was connected until the primary was lost. If it
@@ -206,6 +213,11 @@ pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
     let demoted = builder
         .facts(builder.group.primary)
         .is_some_and(|(facts, _)| facts.role == Role::Replica);
+    let seen_ms = seen_ms.max(if demoted {
+        builder.now.since(sighting.role_since)
+    } else {
+        0
+    });
     let ever_replied = sighting.ok_reply_at > sighting.watched_since;
     if !demoted && (ever_replied || !sighting.verdict.is_down()) {
         return seen_ms;

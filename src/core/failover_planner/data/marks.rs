@@ -4,7 +4,9 @@ use crate::core::failover_planner::data::estimate::MOMENT_MS;
 use crate::core::failover_planner::data::freshness::is_complete;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::record_members::in_sync;
+use crate::core::failover_planner::safety::returned_primary::is_copied_by;
 use crate::core::model::{Address, Facts, Instant, Member, OldCopy, Role, Timestamp};
+use crate::core::state::OLD_COPIES_LEVEL;
 
 /// What to record about the age of a replica's data.
 ///
@@ -15,10 +17,14 @@ pub(in crate::core::failover_planner) fn mark(
     member: &Member,
     facts: &Facts,
 ) -> Option<OldCopy> {
-    if in_sync(builder.group, facts) || !builder.scene.elsewhere.marks_old_copies() {
+    let is_new_copy = is_copied_by(builder, facts);
+    if in_sync(builder.group, facts)
+        || is_new_copy && facts.primary_link_up
+        || !builder.scene.elsewhere.has_level(OLD_COPIES_LEVEL)
+    {
         return None;
     }
-    let is_complete = is_complete(builder.group, facts);
+    let is_complete = is_complete(builder.group, facts) || is_new_copy;
     let restarted = member.was_restarted(facts);
     if restarted && !is_complete {
         return Some(OldCopy::Restarted);

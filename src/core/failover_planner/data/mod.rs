@@ -10,7 +10,6 @@
 //!
 //! Run ids, replication ids, offsets and eviction counters are evidence. Every guess and every threshold is in [`estimate`].
 
-pub(super) mod deleted_keys;
 pub(super) mod estimate;
 pub(super) mod freshness;
 pub(super) mod marks;
@@ -20,12 +19,13 @@ pub(super) mod missing_keys;
 mod tests;
 pub(super) mod waiting;
 
+use std::collections::BTreeMap;
+
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::failover_planner::record_members::restarted_with_its_data;
 use crate::core::failover_planner::safety::identity::{copied_other_data, related, same_replid};
-use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::safety::returned_primary;
 use crate::core::failover_planner::{Purpose, Unfit};
-use crate::core::model::{Address, Facts, KeyCount, Lineage, Member};
+use crate::core::model::{Address, Facts, KeyCount, Lineage, Member, Role, Sighting};
 
 /// A member with its newest INFO.
 #[derive(Clone, Copy)]
@@ -56,28 +56,21 @@ pub(super) enum Grade {
 
 /// Grades the data of a member, or returns why this kind of failover does not accept it.
 pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Result<Grade, Unfit> {
-    match purpose {
-        Purpose::Returned { .. } if !old_snapshot::has_more(builder, replica) => return Err(Unfit::NothingMore),
-        Purpose::Emptied { .. } if freshness::is_leftover(builder, replica) => return Err(Unfit::Leftover),
-        Purpose::Emptied { .. } if !still_has_data(builder, replica) => {
-            check_copy(builder, purpose, replica)?;
-            (replica.facts.keys > 0).then_some(()).ok_or(Unfit::Empty)?;
-        }
-        Purpose::Returned { .. } | Purpose::Emptied { .. } => {}
-        _ => {
-            let Some((grade, why)) = objection(builder, purpose, replica) else {
-                return Ok(Grade::Current);
-            };
-            return match grade {
-                _ if purpose.accepts_old_data() => Ok(grade),
-                _ if purpose.has_primary() => Err(why),
-                Grade::Current | Grade::Recent | Grade::Incomplete => Ok(grade),
-                Grade::Uncertain | Grade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
-                Grade::Stale | Grade::Unproven => Err(why),
-            };
-        }
+    if let Purpose::Returned { .. } = purpose {
+        returned_primary::check(builder, replica)?;
+        let missing = missing_keys::missing(builder, replica.address, replica.facts);
+        return Ok(missing.map_or(Grade::Current, |_| Grade::Incomplete));
     }
-    Ok(missing_keys::missing(builder, replica.address, replica.facts).map_or(Grade::Current, |_| Grade::Incomplete))
+    let Some((grade, why)) = objection(builder, purpose, replica) else {
+        return Ok(Grade::Current);
+    };
+    match grade {
+        _ if purpose.accepts_old_data() => Ok(grade),
+        _ if purpose.has_primary() => Err(why),
+        Grade::Current | Grade::Recent | Grade::Incomplete => Ok(grade),
+        Grade::Uncertain | Grade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
+        Grade::Stale | Grade::Unproven => Err(why),
+    }
 }
 
 /// The worst objection to the data of a member.
@@ -87,7 +80,7 @@ fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) 
         let grade = if is_most { Grade::Empty } else { Grade::Incomplete };
         (grade, Unfit::MissingKeys(missing))
     });
-    let copy = match check_copy(builder, purpose, replica) {
+    let copy = match check_copy(builder, replica) {
         Ok(()) => None,
         Err(Unfit::Empty) => {
             let why = freshness::objection(builder, purpose, replica).or(missing);
@@ -109,7 +102,7 @@ fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) 
 }
 
 /// Checks that the member has a whole copy of the group's data, of whatever age.
-fn check_copy(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Result<(), Unfit> {
+fn check_copy(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Result<(), Unfit> {
     let Replica { member, facts, .. } = replica;
     if facts.sync_in_progress {
         return Err(Unfit::Resyncing);
@@ -117,14 +110,19 @@ fn check_copy(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>)
     if !is_ours(builder, replica) {
         return Err(Unfit::NeverInSync);
     }
-    if !matches!(purpose, Purpose::Emptied { .. }) && freshness::followed_to_the_end(builder, facts) {
+    if freshness::followed_to_the_end(builder, facts) || has_all_written(builder, facts) {
         return Ok(());
     }
-    if facts.offset() <= Facts::NO_OFFSET && !has_all_written(builder, facts) && !has_recorded_copy(member, facts) {
+    if facts.offset() <= Facts::NO_OFFSET && !has_recorded_copy(member, facts) {
         return Err(Unfit::NothingReceived);
     }
     let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
-    if facts.keys == 0 && group_has_keys && !deleted_keys::deleted_by_clients(builder, member, facts) {
+    // Without INFO of the primary: this process had keys of its stream, so the stream has deleted them. Dragonfly does not show that it
+    // followed to the end, and may be on record as empty by now.
+    let had_keys = member.old.is_none() && (member.non_empty || facts.primary_link_down_ms.is_none());
+    let is_same_stream = same_replid(facts.lineage.as_ref(), builder.group.primary_lineage());
+    let was_flushed = builder.facts(builder.group.primary).is_none() && had_keys && is_same_stream;
+    if facts.keys == 0 && group_has_keys && !was_flushed {
         return Err(Unfit::Empty);
     }
     Ok(())
@@ -140,17 +138,38 @@ fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
     waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
 }
 
-/// How many keys the members had lately in the stream of the recorded primary.
-pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
-    let (seen, stream) = (builder.scene.sightings.values(), builder.group.primary_lineage());
-    let counts = seen.filter_map(|seen| Some(seen.written.key_counts(&stream?.replid)));
+/// How many keys the members had lately in one replication stream.
+pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, stream: Option<&Lineage>) -> Vec<KeyCount> {
+    let counts = sightings
+        .values()
+        .filter_map(|seen| Some(seen.written.key_counts(&stream?.replid)));
     counts.flatten().copied().collect()
 }
 
-/// Whether the replica has all data of a primary that has written nothing since the copy.
+/// The same in the stream of the recorded primary.
+pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
+    key_counts(builder.scene.sightings, builder.group.primary_lineage())
+}
+
+/// Whether the replica has all that the primary was last seen to have, even if that is nothing.
 fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
-    let primary = deleted_keys::primary_on_same_stream(builder, facts);
-    primary.is_some_and(|primary| primary.primary_offset <= facts.offset())
+    let group = builder.group;
+    let primary = builder
+        .facts(group.primary)
+        .filter(|_| builder.memory.emptied_at().is_none());
+    primary.is_some_and(|(primary, _)| {
+        let is_same_stream = match facts.lineage {
+            Some(_) => related(primary.lineage.as_ref(), facts.lineage.as_ref()),
+            // Redis before 4 has no replication ids.
+            None => facts.primary == Some(group.primary),
+        };
+        // Without keys it must be past the offset at which the primary had some.
+        let has_all = match facts.keys == 0 && primary.keys > 0 {
+            true => facts.offset() > primary.primary_offset.max(Facts::NO_OFFSET),
+            false => facts.offset() >= primary.primary_offset,
+        };
+        has_all && is_same_stream && primary.role == Role::Primary
+    })
 }
 
 /// Whether the replica still has its recorded data, but no offset: it loaded its append-only file, or lost its primary
@@ -158,15 +177,4 @@ fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
 fn has_recorded_copy(member: &Member, facts: &Facts) -> bool {
     let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
     facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)
-}
-
-/// Whether the replica of an emptied primary still has its data. Until the empty copy is loaded it keeps data and
-/// lineage, though it reports no offset. A promotion stops the copy.
-pub(super) fn still_has_data(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
-    let its = facts.lineage.as_ref();
-    // Its id may be its own: after a start with an append-only file, or with a snapshot that it saved while it was promoted by hand. Only
-    // the record shows then that its data is the group's.
-    let is_own = same_replid(its, member.lineage.as_ref()) || restarted_with_its_data(builder, member, facts);
-    let is_kept = related(its, builder.group.primary_lineage()) || is_own;
-    member.synced && is_kept && facts.keys > 0
 }

@@ -87,11 +87,6 @@ fn a_restarted_replica_is_old_until_it_is_in_sync() {
     assert!(matches!(case.unfit(Purpose::Outage), Some(Unfit::Waiting { on, .. }) if on == ADDRESSES[0]));
     assert_eq!(case.unfit(Purpose::Planned), Some(Unfit::OldCopy));
     assert_eq!(case.unfit(Purpose::OldData), None, "an operator accepts it");
-    assert_eq!(
-        case.unfit(Purpose::Emptied { since: NOW }),
-        None,
-        "the primary has less"
-    );
     case.replica.run_id = RunId::new("b");
     case.replica.primary_link_down_ms = Some(1_000);
     assert_eq!(case.mark(), None, "it was in sync until a second ago");

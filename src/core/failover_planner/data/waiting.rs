@@ -4,7 +4,7 @@
 use crate::core::failover_planner::Unfit;
 use crate::core::failover_planner::data::{Grade, Replica, freshness};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
-use crate::core::model::{Address, Member, Sighting, Timestamp};
+use crate::core::model::{Address, Facts, Member, Role, Sighting, Timestamp};
 
 /// Checks that a replica with doubtful data may replace the primary now. `why` is the objection to its data.
 pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grade, why: Unfit) -> Result<(), Unfit> {
@@ -58,7 +58,15 @@ fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Me
     let is_primary = address == builder.group.primary;
     if builder.takes_orders(address) {
         let facts = builder.facts(address).map(|(facts, _)| facts);
-        return is_primary || facts.is_none_or(|facts| facts.loading || member.was_restarted(&facts));
+        let may_have_more = |facts: &Facts| match is_primary {
+            // Its source may be a successor that the nodes do not know.
+            true if facts.role == Role::Replica => {
+                facts.keys > 0 || facts.primary.is_none_or(|source| !builder.group.has_address(source))
+            }
+            true => facts.keys > 0 || builder.sees_up(address),
+            false => facts.keys > 0 && member.was_restarted(facts),
+        };
+        return facts.is_none_or(|facts| facts.loading || may_have_more(&facts));
     }
     let lost_at = builder.now.minus(freshness::primary_down_ms(builder));
     let had_it = member.has_copy() && builder.memory.was_lost_with_primary(builder.scene, address, lost_at);

@@ -11,10 +11,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    Lookup, Pace, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, has_our_history, is_attached, request_lookup,
-};
+use super::{Lookup, Pace, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
+use crate::core::failover_planner::safety::identity::of_group_lineage;
 use crate::core::failover_planner::safety::stranger;
 use crate::core::model::{Address, Facts, Group, Member, Membership, Role, Verdict};
 use crate::core::state::{Command, Relocation, State};
@@ -142,7 +141,7 @@ fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts
     let (id, elsewhere) = (builder.group.id, builder.scene.elsewhere);
     let mut replids = facts.lineage.iter().flat_map(|lineage| lineage.ids());
     let has_their_data = replids.any(|replid| elsewhere.replid(id, replid).is_some());
-    elsewhere.run_id(id, &facts.run_id).is_some() || has_their_data && !has_our_history(builder, member, facts)
+    elsewhere.run_id(id, &facts.run_id).is_some() || has_their_data && !of_group_lineage(builder.group, member, facts)
 }
 
 /// Whether an unrelated process has the address of a member, and the name does not resolve there.
@@ -151,7 +150,7 @@ fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lo
         return false;
     };
     let is_new = member.was_restarted(&facts) && lookup.is_about(&facts);
-    if !is_new || lookup.leads_to(address) || has_our_history(builder, member, &facts) {
+    if !is_new || lookup.leads_to(address) || of_group_lineage(builder.group, member, &facts) {
         return false;
     }
     match lookup.found {

@@ -16,7 +16,7 @@ impl Memory {
     pub(super) fn observe_loss(&mut self, scene: &Scene<'_>) {
         match scene.sightings.get(&scene.group.primary).map(|seen| seen.verdict) {
             Some(Verdict::Down { since }) => self.lost_at = Some(since),
-            _ if self.returned.is_none() && self.emptied_at.is_none() => self.lost_at = None,
+            _ if self.returned.is_none() => self.lost_at = None,
             _ => {}
         }
     }

@@ -57,8 +57,8 @@ fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
     });
     let mut memory = Memory::new(Instant(0));
     memory.observe(&scene, Instant(1));
-    assert_eq!(memory.emptied_at, None);
+    assert_eq!(memory.emptied_at(), None);
     memory.link_opened(ADDRESSES[0], Ok(emptied), Instant(2));
     memory.observe(&scene, Instant(2));
-    assert_eq!(memory.emptied_at, Some(Instant(2)));
+    assert_eq!(memory.emptied_at(), Some(Instant(2)));
 }

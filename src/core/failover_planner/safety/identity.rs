@@ -10,13 +10,7 @@ use crate::core::model::{
     Address, Facts, Group, GroupId, GroupName, Identity, Lineage, Member, Naming, Quarantine, RedisCluster, Revision,
     Role, RunId, Timestamp,
 };
-use crate::core::state::{
-    ChangedValue, EVIDENCE_LEVEL, Happened, NAMES_LEVEL, OLD_COPIES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State,
-    Zones,
-};
-
-/// From this level on, nodes keep which members were promoted by others.
-const PROMOTED_LEVEL: u32 = 5;
+use crate::core::state::{ChangedValue, Happened, NAMES_LEVEL, OTHER_ADDRESSES, ObjectKind, Regions, State, Zones};
 
 /// What the planner needs of other groups, and of the settings that all groups share.
 pub trait Elsewhere {
@@ -77,16 +71,8 @@ pub trait Elsewhere {
     fn keeps_other_addresses(&self) -> bool {
         false
     }
-    /// Whether it is on record which members have old data.
-    fn marks_old_copies(&self) -> bool {
-        true
-    }
-    /// Whether it is on record which members were promoted by others.
-    fn marks_promoted(&self) -> bool {
-        true
-    }
-    /// Whether it is on record which members persist nothing.
-    fn marks_ephemeral(&self) -> bool {
+    /// Whether every node understands the records of this [`LEVEL`](crate::core::state::LEVEL).
+    fn has_level(&self, _level: u32) -> bool {
         true
     }
     /// Whether a keeper passes writes on from this address, or did.
@@ -193,16 +179,8 @@ impl Elsewhere for State {
         self.header().level >= OTHER_ADDRESSES
     }
 
-    fn marks_old_copies(&self) -> bool {
-        self.header().level >= OLD_COPIES_LEVEL
-    }
-
-    fn marks_promoted(&self) -> bool {
-        self.header().level >= PROMOTED_LEVEL
-    }
-
-    fn marks_ephemeral(&self) -> bool {
-        self.header().level >= EVIDENCE_LEVEL
+    fn has_level(&self, level: u32) -> bool {
+        self.header().level >= level
     }
 
     fn is_keeper(&self, address: Address) -> bool {
@@ -259,7 +237,7 @@ pub(in crate::core::failover_planner) fn evidence(
         return Some(with_advice(group, address, &why));
     }
     // MONITOR named the primary, so its role, replicas and data are no evidence; other checks handle them.
-    if address == group.primary || of_group_lineage(group, member, facts) {
+    if address == group.primary || of_group_lineage(group, member, facts) || group.has_history_of(facts) {
         return None;
     }
     let why = foreign_replication(group, elsewhere, facts)?;
@@ -302,7 +280,7 @@ fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, 
 }
 
 /// Whether the data descends from that of the group, or from the recorded data of this member.
-fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) -> bool {
+pub(in crate::core::failover_planner) fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) -> bool {
     let own = member.lineage.as_ref().filter(|_| member.synced);
     related(facts.lineage.as_ref(), group.primary_lineage()) || related(facts.lineage.as_ref(), own)
 }
@@ -318,18 +296,14 @@ pub(in crate::core::failover_planner) fn data_owner(
     if of_group_lineage(group, member, facts) {
         return None;
     }
-    ids(facts, address == group.primary).find_map(|id| elsewhere.replid(group.id, id))
-}
-
-/// The replication ids that identify the data. A restarted master has a new one, and from Redis 7 on the second one
-/// shows where the data comes from. The second one of a primary does not count: MONITOR may have named an instance that
-/// was split off another group on purpose.
-fn ids(facts: &Facts, is_primary: bool) -> impl Iterator<Item = &str> {
-    let lineage = facts.lineage.iter();
-    lineage.flat_map(move |lineage| {
-        let second = lineage.replid2.as_deref().filter(|_| !is_primary);
-        [Some(lineage.replid.as_ref()), second].into_iter().flatten()
-    })
+    // The second id shows where the data of a restarted master comes from. That of a primary does not count: MONITOR may have named an
+    // instance that was split off another group on purpose.
+    let mut ids = facts
+        .lineage
+        .as_ref()?
+        .ids()
+        .take(if address == group.primary { 1 } else { 2 });
+    ids.find_map(|id| elsewhere.replid(group.id, id))
 }
 
 fn foreign_replication(group: &Group, elsewhere: &dyn Elsewhere, facts: &Facts) -> Option<String> {
@@ -392,17 +366,21 @@ pub(in crate::core::failover_planner) fn copied_other_data(
     ];
     let its = facts.lineage.as_ref();
     let is_primary = member.is_some() && member == group.primary_member();
-    let kept = known.into_iter().any(|known| related(its, known)) || is_primary && is_copy_of_replica(group, its);
+    let kept = known.into_iter().any(|known| related(its, known)) || is_primary && is_copy_of_replica(group, facts);
     let on_record = member.is_some_and(|member| member.run_id.as_ref() == Some(&facts.run_id));
     let copies = facts.role == Role::Replica || on_record;
     copies && its.is_some() && known.iter().any(Option::is_some) && !kept
 }
 
 /// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
-fn is_copy_of_replica(group: &Group, its: Option<&Lineage>) -> bool {
-    let has_data = |replica: &Member| replica.synced && replica.quarantine.is_none();
-    let mut sources = group.replicas().filter(|(_, replica)| has_data(replica));
-    sources.any(|(_, replica)| related(its, replica.lineage.as_ref()))
+fn is_copy_of_replica(group: &Group, facts: &Facts) -> bool {
+    // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
+    let has_data =
+        |address, replica: &Member| (replica.synced || facts.primary == Some(address)) && replica.quarantine.is_none();
+    let mut sources = group
+        .replicas()
+        .filter(|(address, replica)| has_data(**address, replica));
+    sources.any(|(_, replica)| related(facts.lineage.as_ref(), replica.lineage.as_ref()))
 }
 
 /// Whether the instance is loading a copy. Its own data is deleted then, though its lineage is still the old one.

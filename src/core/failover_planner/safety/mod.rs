@@ -1,11 +1,10 @@
 //! Checks that protect data, whatever stage plans an order.
 
 pub(super) mod brake;
-pub(super) mod emptied_primary;
 pub(super) mod identity;
-pub(super) mod old_snapshot;
 pub(super) mod order_guard;
 pub(in crate::core) mod promoted_abroad;
+pub(super) mod returned_primary;
 pub(super) mod returning_link;
 pub(super) mod stranger;
 pub(super) mod sync_source;

@@ -18,13 +18,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
 
-use crate::core::failover_planner::Scene;
-use crate::core::failover_planner::data::estimate::{self, LONG_AGO_MS, TOGETHER_MS};
+use crate::core::failover_planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS, TOGETHER_MS};
+use crate::core::failover_planner::data::key_counts;
 use crate::core::failover_planner::safety::identity::{
-    evidence, has_id_of_its_own, same_replid, was_primary, with_advice,
+    evidence, has_id_of_its_own, related, same_replid, was_primary, with_advice,
 };
+use crate::core::failover_planner::{Memory, Scene};
 use crate::core::model::{
     Address, Facts, Group, KeyCount, Lineage, Loaded, Member, OldCopy, Quarantine, QuarantineKind, Role, Sighting,
     Timestamp,
@@ -60,10 +60,7 @@ pub(in crate::core::failover_planner) fn is_strange(
     member: &Member,
     facts: &Facts,
 ) -> Option<&'static str> {
-    if group.unproven {
-        return None;
-    }
-    looks_strange(group, sightings, now, address, member, facts)
+    looks_strange(group, sightings, now, address, member, facts).filter(|_| !group.unproven)
 }
 
 /// Whether a master will be judged as strange, unless the record of its group turns out to be old. If it went on record meanwhile, it would
@@ -89,6 +86,13 @@ fn looks_strange(
     let is_judged = address != group.primary && facts.role == Role::Primary && !facts.loading;
     if !is_judged || member.promoted {
         return None;
+    }
+    // It may have gone on record in an outage, when there were no key counts to compare with.
+    let is_unproven =
+        member.old == Some(OldCopy::Restarted) && facts.fork_position().is_none() && !was_primary(group, address);
+    let lately = || key_counts_beside(group, sightings, address, group.primary_lineage());
+    if is_unproven && !member.was_restarted(facts) && estimate::is_far_more(estimate::loaded_keys(facts), &lately()) {
+        return Some(Quarantine::FOREIGN_KEYS);
     }
     if has_its_history(group, sightings, address, member, facts) {
         return has_only_written_keys(group, sightings, address, member, facts).then_some(Quarantine::FOREIGN_KEYS);
@@ -124,8 +128,14 @@ pub(in crate::core::failover_planner) fn is_unrelated_primary(
     facts: &Facts,
 ) -> bool {
     let (group, sightings) = (scene.group, scene.sightings);
-    let has_history = has_its_history(group, sightings, group.primary, member, facts);
-    !group.unproven && !has_history && has_other_keys(group, sightings, scene.times.log, group.primary, member, facts)
+    let now = scene.times.log;
+    // A name that keeps leading there is the member: the group does not stay without a primary.
+    let is_overdue = group
+        .outage
+        .as_ref()
+        .is_some_and(|outage| now.0.saturating_sub(outage.since.0) >= Memory::back_within_ms(group));
+    let is_accepted = group.unproven || is_overdue || has_its_history(group, sightings, group.primary, member, facts);
+    !is_accepted && has_other_keys(group, sightings, now, group.primary, member, facts)
 }
 
 /// Whether a master without a replication id of the group has keys that were never the group's.
@@ -137,14 +147,12 @@ fn has_other_keys(
     member: &Member,
     facts: &Facts,
 ) -> bool {
-    if facts.keys == 0 {
-        return false;
-    }
     // Later it may show less: it was restarted, or has saved its keys.
-    let is_known_for_it = member
-        .quarantine
-        .as_ref()
-        .is_some_and(|why| why.kind == QuarantineKind::ForeignKeys);
+    let is_known_for_it = is_known_for_keys(member);
+    if facts.keys == 0 {
+        // The queue of another application is empty now and then.
+        return is_known_for_it && sightings.get(&address).is_some_and(|seen| is_written_to(seen, facts));
+    }
     if member.joining || is_known_for_it {
         return true;
     }
@@ -152,64 +160,93 @@ fn has_other_keys(
         return false;
     }
     let before = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
-    let goes_on = |id: &Arc<str>| member.lineage.as_ref().is_some_and(|known| known.replid == *id);
-    let is_on_record = member.run_id.as_ref() == Some(&facts.run_id) || before.is_some_and(goes_on);
+    let goes_on = before.is_some_and(|id| member.lineage.as_ref().is_some_and(|known| known.replid == *id));
+    let is_on_record = member.run_id.as_ref() == Some(&facts.run_id) || goes_on;
     if is_on_record && (member.synced || member.non_empty) {
         return false;
     }
     // A snapshot without keys may be from before it joined the group: then all its keys are from clients.
-    if before.is_some() && !facts.loaded_nothing() && !is_on_record {
+    if before.is_some() && !facts.loaded_nothing() && !goes_on {
         return true;
     }
-    let counts = key_counts(group, sightings, address);
+    // Its own stream may have ended with a switch, and the keys may have been deleted since.
+    let own_stream = member.lineage.as_ref().filter(|_| member.synced);
+    let counts = key_counts_beside(group, sightings, address, own_stream);
     if address == group.primary {
+        let lost_at = group.outage.as_ref().map_or(now, |outage| outage.since);
+        let keys = match started_after(facts, now, lost_at) {
+            true => estimate::loaded_keys(facts),
+            false => facts.keys,
+        };
         // The counts of its replicas alone say nothing: they may lag.
-        return !own_key_counts(group, sightings, address).is_empty() && estimate::has_far_more(facts, &counts);
+        let own = own_stream.zip(sightings.get(&address));
+        let was_seen = own.is_some_and(|(stream, seen)| !seen.written.key_counts(&stream.replid).is_empty());
+        return was_seen && estimate::is_far_more(keys, &counts);
+    }
+    if was_just_primary(group, now, address, member, facts) {
+        // Its stream went on after the last sample.
+        let last_sample = key_counts(sightings, own_stream).iter().map(|count| count.offset).max();
+        let fork = group
+            .switches_from(address)
+            .next_back()
+            .and_then(|switch| switch.fork.as_ref());
+        let unseen = fork
+            .zip(last_sample)
+            .map_or(0, |(fork, last)| fork.first.saturating_sub(last));
+        let is_comparable = own_stream.is_none() || last_sample.is_some();
+        return is_comparable && estimate::is_too_large_for_former_primary(facts, &counts, unseen);
     }
     let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
-    if was_just_primary(group, now, address, member, facts) {
-        // Neither do counts from after the switch: the keys may have been deleted since.
-        let has_counts = |stream: &Lineage| {
-            sightings
-                .values()
-                .any(|seen| !seen.written.key_counts(&stream.replid).is_empty())
-        };
-        let is_comparable = !member.synced || member.lineage.as_ref().is_some_and(has_counts);
-        return is_comparable && !began_empty && estimate::has_far_more(facts, &counts);
-    }
     // A replica saves its place in the history of its primary: a start as a master shows that as well.
     let is_no_replicas_file = matches!(facts.loaded, Loaded::Snapshot(_));
     is_on_record || is_no_replicas_file || began_empty || !estimate::resembles(facts, &counts)
 }
 
-/// How many keys the members had lately, and the former process at `suspect`.
-fn key_counts(group: &Group, sightings: &BTreeMap<Address, Sighting>, suspect: Address) -> Vec<KeyCount> {
-    let others = copies(group).filter(|(address, _)| **address != suspect);
-    let others = others.filter_map(|(address, _)| sightings.get(address));
-    let of_others = others.flat_map(|seen| {
-        let present = seen.facts.as_deref().filter(|facts| !facts.loading);
+/// How many keys any member had lately in `stream`, and the other members in whatever stream.
+fn key_counts_beside(
+    group: &Group,
+    sightings: &BTreeMap<Address, Sighting>,
+    address: Address,
+    stream: Option<&Lineage>,
+) -> Vec<KeyCount> {
+    let mut counts = key_counts(sightings, stream);
+    for (_, seen, shown) in copies_beside(group, sightings, address) {
+        counts.extend(seen.written.all_key_counts());
+        counts.extend((!shown.loading).then(|| KeyCount::shown(shown)));
+    }
+    counts
+}
+
+fn is_known_for_keys(member: &Member) -> bool {
+    member
+        .quarantine
+        .as_ref()
+        .is_some_and(|why| why.kind == QuarantineKind::ForeignKeys)
+}
+
+/// Whether the stream of a master has grown in the last moments.
+fn is_written_to(seen: &Sighting, facts: &Facts) -> bool {
+    let earlier = facts.position().zip(seen.facts_at);
+    earlier.is_some_and(|(end, at)| {
         seen.written
-            .all_key_counts()
-            .copied()
-            .chain(present.map(KeyCount::shown))
+            .until(&end.replid, at.minus(MOMENT_MS))
+            .is_some_and(|had| had < end.offset)
+    })
+}
+
+/// The other members that have the data of the group, with their last INFO.
+fn copies_beside<'a>(
+    group: &'a Group,
+    sightings: &'a BTreeMap<Address, Sighting>,
+    address: Address,
+) -> impl Iterator<Item = (Address, &'a Sighting, &'a Facts)> {
+    let others = group.members.iter().filter(move |(other, member)| {
+        **other != address && (member.synced || **other == group.primary) && member.quarantine.is_none()
     });
-    of_others
-        .chain(own_key_counts(group, sightings, suspect).iter().copied())
-        .collect()
-}
-
-fn own_key_counts<'a>(group: &Group, sightings: &'a BTreeMap<Address, Sighting>, address: Address) -> &'a [KeyCount] {
-    let recorded = group.members.get(&address).filter(|member| member.synced);
-    let own = recorded
-        .and_then(|member| member.lineage.as_ref())
-        .zip(sightings.get(&address));
-    own.map_or(&[], |(former, seen)| seen.written.key_counts(&former.replid))
-}
-
-/// The members that have the data of the group.
-fn copies(group: &Group) -> impl Iterator<Item = (&Address, &Member)> {
-    let members = group.members.iter();
-    members.filter(|(address, member)| (member.synced || **address == group.primary) && member.quarantine.is_none())
+    others.filter_map(|(other, _)| {
+        let seen = sightings.get(other)?;
+        Some((*other, seen, seen.facts.as_deref()?))
+    })
 }
 
 /// Whether this may be the former primary, restarted soon after it was replaced, which has not followed since.
@@ -222,9 +259,14 @@ fn was_just_primary(group: &Group, now: Timestamp, address: Address, member: &Me
         };
         // Another server has been there for longer.
         let is_former = member.run_id.as_ref() == Some(&facts.run_id);
-        let was_restarted = is_former || started + 2 * TOGETHER_MS >= since.0;
+        let was_restarted = is_former || started_after(facts, now, since);
         since <= switch.at && was_restarted && started <= switch.at.0 + LONG_AGO_MS
     })
+}
+
+/// Whether a process can be the successor of one that was judged down at `lost_at`.
+fn started_after(facts: &Facts, now: Timestamp, lost_at: Timestamp) -> bool {
+    now.0.saturating_sub(facts.uptime_s * 1_000) + 2 * TOGETHER_MS >= lost_at.0
 }
 
 /// Whether the instance has a replication id that the group has, or had. The group may have moved on while no node was there to record
@@ -236,20 +278,19 @@ fn has_its_history(
     member: &Member,
     facts: &Facts,
 ) -> bool {
-    let Some(its) = &facts.lineage else {
-        return false;
-    };
-    let own = member.lineage.iter().filter(|_| member.synced);
-    let others = copies(group).filter(|(other, _)| **other != address);
-    let seen = others.filter_map(|(other, _)| sightings.get(other)?.facts.as_ref()?.lineage.as_ref());
-    let mut lineages = copies(group)
-        .filter_map(|(_, member)| member.lineage.as_ref())
-        .chain(own)
-        .chain(seen);
-    let mut left = group.switches.iter().filter_map(|switch| switch.fork.as_ref());
-    lineages.any(|lineage| its.related(lineage))
-        || its.ids().any(|id| group.histories.contains(id))
-        || left.any(|fork| fork.replid == its.replid || Some(&fork.replid) == its.replid2.as_ref())
+    let copies = group.members.values().filter(|other| other.quarantine.is_none());
+    let recorded = copies
+        .chain([member])
+        .filter(|copy| copy.synced)
+        .map(|copy| &copy.lineage);
+    // A replica that restarts with an outdated `replicaof` copies a known stranger, and does not vouch for it.
+    let seen = copies_beside(group, sightings, address)
+        .filter(|(other, ..)| *other == group.primary || !is_known_for_keys(member));
+    let seen = seen.map(|(.., other)| &other.lineage);
+    group.has_history_of(facts)
+        || recorded
+            .chain(seen)
+            .any(|known| related(facts.lineage.as_ref(), known.as_ref()))
 }
 
 /// What a replica follows by a host name that no member has, if it gets other data from there.

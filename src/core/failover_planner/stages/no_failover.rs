@@ -5,8 +5,7 @@ use crate::core::failover_planner::adopt;
 use crate::core::failover_planner::candidates::selection::{Purpose, Selection, select};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::brake;
-use crate::core::failover_planner::safety::emptied_primary::{self, Emptied};
-use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::safety::returned_primary;
 use crate::core::failover_planner::safety::returning_link::awaits_primary_until;
 use crate::core::failover_planner::{
     Action, Order, after_restore, bridges, first_primary, keepers, leader_handover, maintenance, proven,
@@ -42,18 +41,7 @@ pub(in crate::core::failover_planner) fn plan(builder: &mut PlanBuilder<'_>) {
         Some(LeftAlone::FailoverOff(_)) => return maintenance::plan(builder),
         None => {}
     }
-    match emptied_primary::plan(builder) {
-        Emptied::Handled => return,
-        Emptied::No => {}
-        Emptied::Accepted => {
-            record_members::plan(builder, record_members::Emptiness::Accepted);
-            if builder.proposes() {
-                return;
-            }
-            // It went away before that could be recorded: an ordinary outage.
-        }
-    }
-    if old_snapshot::plan(builder) {
+    if returned_primary::plan(builder) {
         return;
     }
     if builder.scene.alarm() {
@@ -80,7 +68,7 @@ pub(in crate::core::failover_planner) fn plan(builder: &mut PlanBuilder<'_>) {
     }
     end_outage(builder);
     if !builder.proposes() {
-        record_members::plan(builder, record_members::Emptiness::Suspicious);
+        record_members::plan(builder);
     }
     bridges::plan(builder);
     keepers::plan(builder);
@@ -99,7 +87,7 @@ fn observe(builder: &mut PlanBuilder<'_>) {
         end_outage(builder);
     }
     if !builder.proposes() {
-        record_members::plan(builder, record_members::Emptiness::Accepted);
+        record_members::plan(builder);
     }
 }
 
@@ -151,7 +139,9 @@ fn outage(builder: &mut PlanBuilder<'_>) {
         builder.wake_by(builder.now.plus(held_ms));
         return;
     }
-    if waits_for_info(builder) {
+    // A demoted primary is no agreed outage: INFO of its replicas was read when the new role was noticed.
+    let agreed_at = builder.memory.agreed_at;
+    if agreed_at.is_some_and(|at| waits_for_info(builder, fresh_since(at), at.plus(FRESH_INFO_MS))) {
         return;
     }
     let selection = select(builder.scene, builder.memory, Purpose::Outage, builder.now);
@@ -168,10 +158,10 @@ fn outage(builder: &mut PlanBuilder<'_>) {
             None => open(builder, FailoverKind::Automatic, candidate, run_id),
         };
     }
-    if let Some(command) = after_restore::plan(builder).or_else(|| record_members::record_lost_primary(builder)) {
+    if let Some(command) = after_restore::plan(builder) {
         return builder.propose(command);
     }
-    record_members::plan(builder, record_members::Emptiness::Suspicious);
+    record_members::plan(builder);
     if builder.proposes() {
         return;
     }
@@ -204,7 +194,7 @@ fn find_present_primary(builder: &mut PlanBuilder<'_>) {
     }
     match after_restore::plan(builder) {
         Some(command) => builder.propose(command),
-        None => record_members::plan(builder, record_members::Emptiness::Suspicious),
+        None => record_members::plan(builder),
     }
 }
 
@@ -245,21 +235,16 @@ fn fresh_since(agreed_at: Instant) -> Instant {
     agreed_at.minus(FRESH_ENOUGH_MS)
 }
 
-/// Whether to wait a moment for fresh INFO of every replica that is Up.
-fn waits_for_info(builder: &mut PlanBuilder<'_>) -> bool {
-    // A demoted primary is no agreed outage: INFO of its replicas was read when the new role was noticed.
-    let Some(agreed_at) = builder.memory.agreed_at else {
-        return false;
-    };
-    let deadline = agreed_at.plus(FRESH_INFO_MS);
+/// Whether to wait, until `deadline` at most, for INFO from `since` on of every replica that is Up.
+pub(in crate::core::failover_planner) fn waits_for_info(
+    builder: &mut PlanBuilder<'_>,
+    since: Instant,
+    deadline: Instant,
+) -> bool {
     if builder.now >= deadline {
         return false;
     }
-    let fresh = |address: Address| {
-        builder
-            .facts(address)
-            .is_some_and(|(_, at)| at >= fresh_since(agreed_at))
-    };
+    let fresh = |address: Address| builder.facts(address).is_some_and(|(_, at)| at >= since);
     let stale = builder
         .group
         .replicas()
@@ -293,7 +278,7 @@ pub(in crate::core::failover_planner) fn announce_outage(builder: &mut PlanBuild
     });
 }
 
-fn wake_for_failed_candidates(builder: &mut PlanBuilder<'_>) {
+pub(in crate::core::failover_planner) fn wake_for_failed_candidates(builder: &mut PlanBuilder<'_>) {
     let now = builder.now;
     let ends = builder.memory.failed_candidates.values().map(|failed| failed.until);
     if let Some(next) = ends.filter(|until| *until > now).min() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::core::failover_planner::candidates::release::needs_upgrade;
 use crate::core::failover_planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::core::failover_planner::safety::identity::same_replid;
-use crate::core::failover_planner::safety::old_snapshot;
+use crate::core::failover_planner::safety::returned_primary;
 use crate::core::failover_planner::safety::sync_source::has_keys_alone;
 use crate::core::failover_planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
 use crate::core::failover_planner::{Order, OrderFault, record_members, same_process};
@@ -43,7 +43,7 @@ pub(in crate::core::failover_planner) fn plan(
         .map(|(address, step)| (*address, now_at(address, *step)))
         .collect();
     // A replica that has more than the new primary would lose that.
-    if builder.group.config.mode == Mode::Manage && !old_snapshot::is_suspected(builder) {
+    if builder.group.config.mode == Mode::Manage && !returned_primary::is_suspected(builder) {
         reconfigure_old_primary(builder, failover, &steps);
         reconfigure_replicas(builder, failover, &steps);
     }
@@ -52,7 +52,7 @@ pub(in crate::core::failover_planner) fn plan(
     }
     same_process::plan(builder);
     if !builder.proposes() {
-        record_members::plan(builder, record_members::Emptiness::Suspicious);
+        record_members::plan(builder);
     }
     watch_progress(builder, &steps);
 }
@@ -330,8 +330,9 @@ fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Addr
         matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
     };
     let all_settled = steps.iter().all(|(address, step)| settled(address, step));
-    let down_again =
-        builder.scene.outage_agreed() || builder.memory.emptied_at.is_some() || old_snapshot::is_suspected(builder);
+    let down_again = builder.scene.outage_agreed()
+        || builder.memory.emptied_at().is_some()
+        || returned_primary::is_suspected(builder);
     let out_of_time = builder.now >= deadline || builder.group.config.mode == Mode::Observe;
     if !all_settled && !down_again && !out_of_time {
         builder.wake_by(deadline);

@@ -260,6 +260,16 @@ fn a_silent_primary_is_suspected_before_it_is_down() {
 }
 
 #[test]
+fn a_silent_second_address_of_the_primary_raises_no_suspicion() {
+    let mut group = Group::clone(&group(&[Setting::DownAfterMs(DOWN_AFTER_MS)]));
+    group.other_addresses.insert(address(3), address(1));
+    let mut bench = Bench::new(3, Arc::new(group));
+    bench.run(2 * DOWN_AFTER_MS, silent);
+    assert!(bench.verdict().is_down());
+    assert!(!bench.done().iter().any(|action| matches!(action, Action::Suspect(_))));
+}
+
+#[test]
 fn a_replica_is_asked_at_once_when_its_primary_goes_down() {
     let mut bench = bench(2);
     bench.run(5_000, well(2));

@@ -300,12 +300,6 @@ fn a_replica_that_was_connected_to_the_end_may_have_received_nothing() {
     assert_eq!(unfit(Purpose::Planned, 0), None);
     assert_eq!(unfit(Purpose::Outage, 3_000), None);
     assert_eq!(unfit(Purpose::Outage, 4_000), Some(Unfit::NothingReceived));
-    let emptied = Purpose::Emptied { since: NOW };
-    assert_eq!(
-        unfit(emptied, 0),
-        Some(Unfit::NothingReceived),
-        "it has nothing to save"
-    );
 }
 
 #[test]

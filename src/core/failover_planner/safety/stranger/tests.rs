@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use super::*;
 use crate::core::failover_planner::testing::scene;
 use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};

@@ -3,13 +3,16 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::core::failover_planner::testing::scene;
 use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
-use crate::core::model::{OldCopy, Sighting, Verdict};
+use crate::core::model::{Group, LinkState, OldCopy, Sighting, Verdict};
 
 const NOW: Instant = Instant(1_000_000);
 
 /// Whether the replica has more than a primary that came back with its snapshot, which ends at offset 50.
 fn more(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
-    let mut group = group();
+    more_in(group(), change)
+}
+
+fn more_in(mut group: Group, change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
     let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
     (primary.primary_offset, primary.second_offset) = (50, 51);
     primary.lineage = Some(Lineage {
@@ -28,10 +31,11 @@ fn more(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
     let mut memory = Memory::new(NOW);
     memory.observe(&scene, NOW);
     let (address, member, facts) = (ADDRESSES[1], &known, &replica);
-    has_more(
+    check(
         &PlanBuilder::new(&scene, &memory, NOW),
         Replica { address, member, facts },
     )
+    .is_ok()
 }
 
 /// A new leader saw the replicas as down for a moment, and put the primary on record in that moment.
@@ -58,6 +62,48 @@ fn a_replica_that_replies_again_is_waited_for() {
     };
     assert!(waits(Verdict::Down { since: NOW }));
     assert!(!waits(Verdict::Up), "it is compared now");
+}
+
+/// Whether an emptied primary stays off the record, `after_ms` after it was noticed.
+fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut Facts)) -> bool {
+    let mut group = group();
+    group.members.insert(ADDRESSES[1], member("b"));
+    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    (primary.keys, primary.primary_offset) = (0, 0);
+    primary.lineage.as_mut().unwrap().replid = "fresh".into();
+    change(&mut replica);
+    let now = NOW.plus(after_ms);
+    let mut replica = seen_up(replica, now);
+    if verdict.is_down() {
+        (replica.verdict, replica.link) = (verdict, LinkState::Disconnected);
+    }
+    let scene = Scene {
+        group: &group,
+        sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, now)), (ADDRESSES[1], replica)]),
+        ..scene()
+    };
+    let mut memory = Memory::new(Instant(0));
+    memory.observe(&scene, NOW);
+    is_undecided(&mut PlanBuilder::new(&scene, &memory, now))
+}
+
+#[test]
+fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
+    let later = Memory::back_within_ms(&group());
+    let loading = |facts: &mut Facts| (facts.loading, facts.keys) = (true, 0);
+    assert!(is_awaited(Verdict::Up, later, loading), "it has much to load");
+    let restarted = |facts: &mut Facts| facts.run_id = RunId::new("b, restarted");
+    assert!(is_awaited(Verdict::Up, 1_000, restarted));
+    let away = Verdict::Down { since: NOW };
+    assert!(is_awaited(away, 1_000, |_| {}));
+    assert!(!is_awaited(away, later, |_| {}), "the wait is over");
+    let long_gone = Verdict::Down {
+        since: NOW.minus(60_000),
+    };
+    assert!(!is_awaited(long_gone, 1_000, |_| {}));
+    assert!(!is_awaited(away, 1_000, |facts| facts.keys = 0));
+    let copies = |facts: &mut Facts| (facts.keys, facts.sync_in_progress) = (0, true);
+    assert!(!is_awaited(Verdict::Up, 1_000, copies));
 }
 
 #[test]
@@ -166,17 +212,11 @@ fn the_replica_of_an_instance_that_was_promoted_in_another_region_does_not_repla
             promoted,
             ..member("b")
         };
-        group.members.insert(ADDRESSES[1], source);
-        let mut replica = facts("c", Role::Replica);
-        replica.primary = Some(ADDRESSES[1]);
-        let scene = Scene {
-            group: &group,
-            ..scene()
-        };
-        follows_promoted(&PlanBuilder::new(&scene, &Memory::new(NOW), NOW), &replica)
+        group.members.insert(ADDRESSES[2], source);
+        more_in(group, |_, replica, _| replica.primary = Some(ADDRESSES[2]))
     };
-    assert!(follows(true));
-    assert!(!follows(false));
+    assert!(!follows(true));
+    assert!(follows(false));
 }
 
 /// The primary was away, and an operator has promoted its replica. Clients have written to that since.
