@@ -12,6 +12,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
     name: "groups",
     command: "scripts/sim",
     regression_seeds: &[
+        2_298,
         2_338,
         3_061,
         6_723,

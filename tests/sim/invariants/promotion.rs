@@ -101,7 +101,8 @@ impl Promotion {
         let is_unwritten = primary.is_some_and(|primary| fleet.has_nothing(primary));
         let has_keys = |(who, other): (usize, &Server)| {
             let is_candidate = other.alive() && other.was_in_sync && other.priority > 0 && other.home == instance.home;
-            is_candidate && fleet.keys(who) > 0
+            let is_member = state.group(group).is_some_and(|group| group.has_address(other.address));
+            is_candidate && is_member && fleet.keys(who) > 0
         };
         let other = fleet
             .servers

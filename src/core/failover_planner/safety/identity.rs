@@ -315,10 +315,9 @@ fn foreign_replication(group: &Group, elsewhere: &dyn Elsewhere, facts: &Facts) 
             (!is_source_of(group, elsewhere, primary)).then(|| format!("follows {primary}, which is not in this group"))
         }
         Role::Primary => {
-            let unknown = facts
-                .replicas
-                .iter()
-                .find(|line| !group.members.contains_key(&line.address))?;
+            let is_known =
+                |address| group.members.contains_key(address) || elsewhere.outsiders(group.id).contains(address);
+            let unknown = facts.replicas.iter().find(|line| !is_known(&line.address))?;
             Some(format!("has replica {}, which is not in this group", unknown.address))
         }
     }

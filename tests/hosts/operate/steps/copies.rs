@@ -1,6 +1,6 @@
 //! Instances that are no good copies: too small, restarted without their role, or others at the same address.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::restarts::forgive_redis_6;
@@ -8,7 +8,7 @@ use crate::client::Value;
 use crate::moment::within;
 use crate::operate::checks::MISSING;
 use crate::operate::clients::look;
-use crate::operate::design::has_writer;
+use crate::operate::design::{has_writer, region_of};
 use crate::operate::run::Run;
 
 /// Less than any server uses: as a primary it would delete all keys.
@@ -38,7 +38,7 @@ fn draw(run: &mut Run) -> Option<(usize, usize, SocketAddr)> {
     Some((group, primary, address))
 }
 
-/// A replica has too little memory for the data when the primary dies.
+/// A replica has too little memory for the data when the primary dies. It is promoted only if its region has no other replica.
 pub(super) fn too_small(run: &mut Run) {
     let Some((group, primary, replica)) = draw(run) else {
         return;
@@ -62,11 +62,18 @@ pub(super) fn too_small(run: &mut Run) {
     server.call(&["CONFIG", "SET", "maxmemory", TOO_SMALL]);
     let away_ms = run.chance.within(0, 8_000);
     forgive_redis_6(run, (group, primary));
+    let evicted = fact(run, replica, "stats", "evicted_keys");
+    let has_evicted = |run: &mut Run| {
+        fact(run, replica, "stats", "evicted_keys").is_some_and(|keys| keys != "0" && Some(keys) != evicted)
+    };
+    let better = replicas_beside(run, (group, primary), replica);
     let dead = run.take_away(group, primary);
     run.fleet.groups[group].members[primary].process.kill();
     run.pass(away_ms);
-    if has_evicted(run, replica) {
-        run.violate(format!("{replica} was promoted, and drops keys"));
+    for (other, process) in better {
+        if has_evicted(run) && fact(run, other, "server", "run_id") == Some(process) {
+            run.violate(format!("{replica} was promoted in place of {other}, and drops keys"));
+        }
     }
     run.fleet.start(&[dead]);
     // An operator gives it more memory later.
@@ -75,19 +82,32 @@ pub(super) fn too_small(run: &mut Run) {
         run.todo.set(replica, name, value);
     }
     run.todo.set_back(&mut run.fleet);
-    if has_evicted(run, replica) || run.fleet.groups[group].members.len() == 2 {
+    if has_evicted(run) || run.fleet.groups[group].members.len() == 2 {
         // No instance could keep all: the primary's snapshot is left, or what fits into the last copy, whichever has more keys.
         run.books.forgiven.insert(group, 0);
     }
 }
 
-/// Whether a server has dropped keys, which only a primary does.
-fn has_evicted(run: &mut Run, address: SocketAddr) -> bool {
-    let evicted = run
-        .fleet
-        .server(address)
-        .and_then(|server| server.fact("stats", "evicted_keys"));
-    evicted.is_some_and(|keys| keys != "0")
+/// The replicas in sync in the region of a primary, other than `except`, with their run ids.
+fn replicas_beside(run: &mut Run, (group, primary): (usize, usize), except: SocketAddr) -> Vec<(SocketAddr, String)> {
+    let region = |address: SocketAddr| match address.ip() {
+        IpAddr::V4(ip) => region_of(ip),
+        IpAddr::V6(_) => None,
+    };
+    let addresses = Vec::from_iter(run.fleet.groups[group].members.iter().map(|member| member.address));
+    let home = region(addresses[primary]);
+    let beside = addresses
+        .into_iter()
+        .filter(|address| *address != except && region(*address) == home);
+    let in_sync = beside.filter_map(|address| {
+        fact(run, address, "replication", "master_link_status").filter(|status| status == "up")?;
+        Some((address, fact(run, address, "server", "run_id")?))
+    });
+    in_sync.collect()
+}
+
+fn fact(run: &mut Run, address: SocketAddr, section: &str, name: &str) -> Option<String> {
+    run.fleet.server(address)?.fact(section, name)
 }
 
 /// Somebody promotes a replica by mistake, and a client writes there. The nodes make it a replica again and count these writes, or
