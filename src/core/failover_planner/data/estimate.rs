@@ -44,6 +44,11 @@ pub(in crate::core::failover_planner) fn may_have_started_empty(facts: &Facts) -
     facts.loaded == Loaded::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
 }
 
+/// Whether a process has just started empty, and has no more keys than a health check or a load balancer brings.
+pub(in crate::core::failover_planner) fn has_first_keys(facts: &Facts) -> bool {
+    loaded_keys(facts) == 0 && facts.uptime_s <= JUST_STARTED_S && facts.keys < FEW_KEYS
+}
+
 /// How many keys a process has loaded, as far as its version shows that. Clients have written the others.
 pub(in crate::core::failover_planner) fn loaded_keys(facts: &Facts) -> u64 {
     match facts.loaded {

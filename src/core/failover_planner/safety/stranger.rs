@@ -196,6 +196,11 @@ fn has_other_keys(
         let is_comparable = own_stream.is_none() || last_sample.is_some();
         return is_comparable && estimate::is_too_large_for_former_primary(facts, &counts, unseen);
     }
+    // A former primary is usually configured as a master, so it starts as one even after it has followed.
+    let replaced = group.switches_from(address).next_back();
+    if replaced.is_some_and(|switch| now.0 <= switch.at.0 + LONG_AGO_MS) && estimate::has_first_keys(facts) {
+        return false;
+    }
     let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
     // A replica saves its place in the history of its primary: a start as a master shows that as well.
     let is_no_replicas_file = matches!(facts.loaded, Loaded::Snapshot(_));

@@ -209,6 +209,21 @@ fn a_former_primary_is_ours_if_it_is_back_soon() {
     );
 }
 
+/// A load balancer writes to whatever reports `role:master`, sooner than the nodes can order it.
+#[test]
+fn a_former_primary_that_has_followed_and_restarts_empty_is_ours_with_its_first_keys() {
+    let is_ours = |replaced_ms, keys, uptime_s| {
+        let found = Found::new(Loaded::Snapshot(0)).replaced(replaced_ms).with(|found| {
+            (found.member.old, found.facts.keys, found.facts.uptime_s) = (None, keys, uptime_s);
+        });
+        found.is_ours()
+    };
+    assert!(is_ours(60_000, 1, 1));
+    assert!(!is_ours(60_000, 500, 1));
+    assert!(!is_ours(60_000, 1, 30));
+    assert!(!is_ours(LONG_AGO_MS + 1, 1, 1));
+}
+
 #[test]
 fn a_replica_that_gets_other_data_by_a_host_name_is_a_stranger() {
     let named = |change: fn(&mut Facts)| {
