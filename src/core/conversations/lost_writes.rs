@@ -80,7 +80,10 @@ impl Leaving<'_> {
                 (Ok(loss), saved) => (loss, saved),
                 (Err(why), _) => {
                     // Requests are counted from the start of the process, not from the fork.
-                    let changed = self.changed(&why).await.filter(|_| facts.aof == Aof::Off);
+                    let changed = match facts.aof {
+                        Aof::Off => self.changed(&why).await,
+                        Aof::Created | Aof::InUse => None,
+                    };
                     (changed.unwrap_or_else(|| unknown(&why, bytes_max(facts, fork))), None)
                 }
             },

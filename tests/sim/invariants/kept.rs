@@ -1,19 +1,17 @@
 //! A primary that is back is replaced for its data only by an instance that has writes which it lacks, and that is not stale itself.
 
-use std::collections::BTreeMap;
-
 use cfgserver_core::core::model::FailoverKind;
 
 use super::limits::{KNOWN_MS, Limit};
 use super::old_data::stale_after_ms;
+use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
-use crate::redis::{Index, Replica};
+use crate::redis::Replica;
 
 #[derive(Default)]
 pub(super) struct Kept {
-    /// When instances last loaded a copy. INFO from just before shows the data that they had.
-    overwritten_at: BTreeMap<Index, u64>,
+    replaced: Replaced,
 }
 
 impl Invariant for Kept {
@@ -22,9 +20,7 @@ impl Invariant for Kept {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
-        if let Fact::Overwritten(overwritten) = fact {
-            self.overwritten_at.insert(overwritten.who, scene.now());
-        }
+        self.replaced.note(scene, fact);
         let Fact::Opening {
             group,
             kind: FailoverKind::Emptied,
@@ -43,11 +39,10 @@ impl Invariant for Kept {
             return Ok(());
         };
         let (server, deposed) = (&fleet.servers[chosen], &fleet.servers[primary]);
+        // INFO from just before a copy shows the data that the replica had.
+        let is_known = |at: u64| at + KNOWN_MS < scene.now() || at < deposed.started_at;
         let is_as_seen = deposed.serves(scene.now())
-            && self
-                .overwritten_at
-                .get(&chosen)
-                .is_none_or(|at| at + KNOWN_MS < scene.now() || *at < deposed.started_at)
+            && self.replaced.overwritten_at(chosen).is_none_or(is_known)
             && server.running
             && server.run_id() == *run_id
             && matches!(server.replica, Replica::Down | Replica::Transfer { .. });

@@ -7,6 +7,7 @@ use cfgserver_core::core::failover_planner::Order;
 use cfgserver_core::core::model::{Address, EventKind, Group, GroupId, InstanceRef, RunId};
 
 use super::limits::{KNOWN_MS, Limit};
+use super::replaced::Replaced;
 use super::{Invariant, Scene};
 use crate::fact::Fact;
 use crate::redis::{Index, Overwritten, Server};
@@ -15,8 +16,7 @@ use crate::redis::{Index, Overwritten, Server};
 pub(super) struct LastCopy {
     /// The last order to follow that each instance has carried out.
     orders: BTreeMap<Index, Follow>,
-    /// When each instance last loaded a copy.
-    overwritten_at: BTreeMap<Index, u64>,
+    replaced: Replaced,
     /// When each group last reported a loss.
     reported_at: BTreeMap<GroupId, u64>,
     /// Processes whose loss was reported. Without a stream to count, a second report would say the same.
@@ -41,6 +41,7 @@ impl Invariant for LastCopy {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        self.replaced.note(scene, fact);
         match fact {
             Fact::OrderSent {
                 group,
@@ -86,12 +87,7 @@ impl Invariant for LastCopy {
                     }
                 }
             }
-            Fact::Overwritten(overwritten) => {
-                self.overwritten_at.insert(overwritten.who, scene.now());
-                if overwritten.ordered {
-                    self.overwritten(scene, overwritten);
-                }
-            }
+            Fact::Overwritten(overwritten) if overwritten.ordered => self.overwritten(scene, overwritten),
             _ => {}
         }
         Ok(())
@@ -111,10 +107,7 @@ impl LastCopy {
         let servers = &scene.fleet().servers;
         let (who, source) = (&servers[overwritten.who], &servers[overwritten.source]);
         // The order was for a source that has restarted or loaded other data since, and may have had these writes.
-        let is_replaced = self
-            .overwritten_at
-            .get(&overwritten.source)
-            .is_some_and(|at| *at > order.sent_at);
+        let is_replaced = self.replaced.overwritten_at(overwritten.source) > Some(order.sent_at);
         let is_ordered = !is_replaced
             && source.started_at == order.source_started_at
             && source.started_at + KNOWN_MS < order.sent_at;

@@ -63,6 +63,11 @@ impl Replaced {
         }
     }
 
+    /// When an instance last loaded a copy.
+    pub(super) fn overwritten_at(&self, server: Index) -> Option<u64> {
+        self.data_at.get(&server).copied()
+    }
+
     /// It is empty because it copied nothing, early enough to be known when it was ordered. Keys that clients deleted
     /// leave a replica empty as well, and there is nothing wrong with that.
     pub(super) fn known_to_be_lost(&self, scene: &dyn Scene, server: Index) -> bool {

@@ -213,11 +213,6 @@ pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
     let demoted = builder
         .facts(builder.group.primary)
         .is_some_and(|(facts, _)| facts.role == Role::Replica);
-    let seen_ms = seen_ms.max(if demoted {
-        builder.now.since(sighting.role_since)
-    } else {
-        0
-    });
     let ever_replied = sighting.ok_reply_at > sighting.watched_since;
     if !demoted && (ever_replied || !sighting.verdict.is_down()) {
         return seen_ms;
@@ -226,5 +221,6 @@ pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
         let (facts, _) = builder.facts(*address).filter(|_| member.synced)?;
         facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica)
     });
-    lost_ms.min().unwrap_or(0).max(seen_ms)
+    let demoted_ms = demoted.then(|| builder.now.since(sighting.role_since));
+    lost_ms.min().max(demoted_ms).unwrap_or(0).max(seen_ms)
 }

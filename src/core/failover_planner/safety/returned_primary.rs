@@ -17,7 +17,7 @@ use crate::core::failover_planner::safety::identity::{related, same_replid};
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Memory, Scene, Unfit, host_names, maintenance};
 use crate::core::model::{
-    Address, Age, Aof, Facts, FailoverKind, Instant, LeftAlone, Lineage, Loaded, Member, Role, RunId,
+    Address, Age, Aof, Facts, FailoverKind, Group, Instant, LeftAlone, Lineage, Loaded, Member, Position, Role, RunId,
 };
 
 /// How long to wait for fresh INFO of the replicas.
@@ -49,32 +49,19 @@ impl Returned {
         primary: &Facts,
         now: Instant,
     ) -> Option<Self> {
+        let group = scene.group;
+        let member = group.primary_member()?;
         // The last INFO at an address that the primary has just got is that of its former owner.
-        let is_anothers = scene
-            .group
-            .replicas()
-            .any(|(_, other)| other.run_id.as_ref() == Some(&primary.run_id));
-        let member = scene
-            .group
-            .primary_member()
-            .filter(|_| !is_anothers || !primary.run_id.is_drawn())?;
+        let is_recorded_for = |other: &Member| other.run_id.as_ref() == Some(&primary.run_id);
+        if primary.run_id.is_drawn() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
+            return None;
+        }
         // An append-only file has no history. Its keys may have expired or been deleted since.
-        // A snapshot of a replica may be from before the first key, or after the last one: its place in the history tells.
-        let fork = primary.fork_position();
-        // Only its replicas are on record with the timeline of a process that was never recorded itself.
-        let mut copied = scene
-            .group
-            .replicas()
-            .filter_map(|(_, copy)| copy.lineage.as_ref().filter(|_| copy.synced));
-        let has_history = related(member.lineage.as_ref(), primary.lineage.as_ref())
-            || fork
-                .as_ref()
-                .is_some_and(|fork| copied.any(|copy| copy.replid == fork.replid));
-        let has_nothing = primary.keys == 0 && primary.aof != Aof::InUse && !has_history;
+        let has_nothing = primary.keys == 0 && primary.aof != Aof::InUse && !has_history(group, primary);
         // Without a run id only the replication id shows a restart.
         let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_drawn();
         let is_emptied = is_restarted && has_nothing && member.non_empty;
-        let is_compared = match scene.group.config.left_alone(scene.times.wall) {
+        let is_compared = match group.config.left_alone(scene.times.wall) {
             Some(LeftAlone::Observed) => false,
             // An operator may have put a backup in place of the data.
             Some(LeftAlone::FailoverOff(_)) => is_emptied,
@@ -88,16 +75,18 @@ impl Returned {
         {
             return None;
         }
+        // A snapshot of a replica may be from before the first key, or after the last one: its place in the history tells.
+        let place = primary.fork_position().map(|fork| fork.offset);
         let first = || Self {
             at: now,
             is_restarted,
             is_emptied,
             run_id: primary.run_id.clone(),
-            began_empty: is_emptied || is_restarted && primary.loaded_nothing() && fork.is_none(),
+            began_empty: is_emptied || is_restarted && primary.loaded_nothing() && place.is_none(),
             may_be_new: is_restarted && estimate::may_have_started_empty(primary),
             lineage: primary.lineage.clone(),
             // A snapshot without a place is from before the first replica came.
-            end: (fork.as_ref().map(|fork| fork.offset)).or(matches!(primary.loaded, Loaded::Snapshot(_)).then_some(0)),
+            end: place.or(matches!(primary.loaded, Loaded::Snapshot(_)).then_some(0)),
         };
         let known = known.filter(|known| known.run_id == primary.run_id);
         Some(Self {
@@ -105,6 +94,15 @@ impl Returned {
             ..known.unwrap_or_else(first)
         })
     }
+}
+
+/// Whether the primary continues its recorded timeline, or that of a process which only its replicas are on record with.
+fn has_history(group: &Group, primary: &Facts) -> bool {
+    let mut copied = group
+        .replicas()
+        .filter_map(|(_, copy)| copy.lineage.as_ref().filter(|_| copy.synced));
+    let was_copied = |fork: Position| copied.any(|copy| copy.replid == fork.replid);
+    related(group.primary_lineage(), primary.lineage.as_ref()) || primary.fork_position().is_some_and(was_copied)
 }
 
 /// Opens a failover to the replica with most of the history, if the primary is back with less. Returns whether anything else
@@ -147,32 +145,31 @@ pub(in crate::core::failover_planner) fn is_undecided(builder: &mut PlanBuilder<
         return false;
     };
     let limit = returned.at.plus(Memory::back_within_ms(group));
-    let copies = group
-        .replicas()
-        .filter(|(_, member)| member.synced && member.quarantine.is_none());
-    let copies = Vec::from_iter(copies.map(|(address, member)| (*address, member)));
-    // Loading takes as long as it takes. A replica that has more goes on record first, or waits for the end of maintenance.
-    let is_back = |&(address, member): &(Address, &Member)| {
-        let facts = builder.facts(address).filter(|_| builder.is_connected(address));
-        facts.is_some_and(|(facts, _)| match facts.loading {
-            true => member.was_restarted(&facts) || returned.is_emptied,
-            false => {
-                (member.was_restarted(&facts) || maintenance::is_on(builder.scene))
-                    && had_more(builder, address, member)
-            }
-        })
+    let copies = || {
+        group
+            .replicas()
+            .filter(|(_, member)| member.synced && member.quarantine.is_none())
     };
-    if copies.iter().any(is_back) {
+    if copies().any(|(address, member)| is_back(builder, *address, member, returned)) {
         return true;
     }
-    let waits = builder.now < limit
-        && copies
-            .iter()
-            .any(|(address, member)| may_return(builder, *address, member, returned.at));
+    let waits =
+        builder.now < limit && copies().any(|(address, member)| may_return(builder, *address, member, returned.at));
     if waits {
         builder.wake_by(limit);
     }
     waits
+}
+
+/// Whether a replica is awaited without a limit: it is loading, or has more and goes on record first or waits for the end of maintenance.
+fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returned: &Returned) -> bool {
+    let Some((facts, _)) = builder.facts(address).filter(|_| builder.is_connected(address)) else {
+        return false;
+    };
+    if facts.loading {
+        return member.was_restarted(&facts) || returned.is_emptied;
+    }
+    (member.was_restarted(&facts) || maintenance::is_on(builder.scene)) && had_more(builder, address, member)
 }
 
 /// Whether a replica has a complete copy of the primary that is not on record yet, or of its process before the restart.

@@ -10,7 +10,7 @@
 //! a master, never seen as a replica here     a stranger, also without keys
 //! keys from another history                  a stranger
 //! the former primary, back soon              one of ours, unless it loaded far more keys than it had
-//! keys that were written to it alone         a stranger
+//! keys that were written to it alone         a stranger, unless it is a recent primary that has just started and has very few
 //! keys from a file without a history         one of ours if a member had about as many lately
 //! ```
 //!
@@ -27,7 +27,7 @@ use crate::core::failover_planner::safety::identity::{
 use crate::core::failover_planner::{Memory, Scene};
 use crate::core::model::{
     Address, Facts, Group, KeyCount, Lineage, Loaded, Member, OldCopy, Quarantine, QuarantineKind, Role, Sighting,
-    Timestamp,
+    Switch, Timestamp,
 };
 
 const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
@@ -60,7 +60,10 @@ pub(in crate::core::failover_planner) fn is_strange(
     member: &Member,
     facts: &Facts,
 ) -> Option<&'static str> {
-    looks_strange(group, sightings, now, address, member, facts).filter(|_| !group.unproven)
+    if group.unproven {
+        return None;
+    }
+    looks_strange(group, sightings, now, address, member, facts)
 }
 
 /// Whether a master will be judged as strange, unless the record of its group turns out to be old. If it went on record meanwhile, it would
@@ -183,13 +186,11 @@ fn has_other_keys(
         let was_seen = own.is_some_and(|(stream, seen)| !seen.written.key_counts(&stream.replid).is_empty());
         return was_seen && estimate::is_far_more(keys, &counts);
     }
-    if was_just_primary(group, now, address, member, facts) {
+    let replaced = group.switches_from(address).next_back();
+    if replaced.is_some_and(|switch| was_just_primary(switch, now, member, facts)) {
         // Its stream went on after the last sample.
         let last_sample = key_counts(sightings, own_stream).iter().map(|count| count.offset).max();
-        let fork = group
-            .switches_from(address)
-            .next_back()
-            .and_then(|switch| switch.fork.as_ref());
+        let fork = replaced.and_then(|switch| switch.fork.as_ref());
         let unseen = fork
             .zip(last_sample)
             .map_or(0, |(fork, last)| fork.first.saturating_sub(last));
@@ -197,7 +198,6 @@ fn has_other_keys(
         return is_comparable && estimate::is_too_large_for_former_primary(facts, &counts, unseen);
     }
     // A former primary is usually configured as a master, so it starts as one even after it has followed.
-    let replaced = group.switches_from(address).next_back();
     if replaced.is_some_and(|switch| now.0 <= switch.at.0 + LONG_AGO_MS) && estimate::has_first_keys(facts) {
         return false;
     }
@@ -254,24 +254,25 @@ fn copies_beside<'a>(
     })
 }
 
-/// Whether this may be the former primary, restarted soon after it was replaced, which has not followed since.
-fn was_just_primary(group: &Group, now: Timestamp, address: Address, member: &Member, facts: &Facts) -> bool {
-    let started = now.0.saturating_sub(facts.uptime_s * 1_000);
-    group.switches_from(address).next_back().is_some_and(|switch| {
-        // That mark goes once it has followed the new primary: its clients know that one by then.
-        let Some(OldCopy::Since(since)) = member.old else {
-            return false;
-        };
-        // Another server has been there for longer.
-        let is_former = member.run_id.as_ref() == Some(&facts.run_id);
-        let was_restarted = is_former || started_after(facts, now, since);
-        since <= switch.at && was_restarted && started <= switch.at.0 + LONG_AGO_MS
-    })
+/// Whether this may be the primary that `switch` replaced, restarted soon after, which has not followed since.
+fn was_just_primary(switch: &Switch, now: Timestamp, member: &Member, facts: &Facts) -> bool {
+    // That mark goes once it has followed the new primary: its clients know that one by then.
+    let Some(OldCopy::Since(since)) = member.old else {
+        return false;
+    };
+    // Another server has been there for longer.
+    let is_former = member.run_id.as_ref() == Some(&facts.run_id);
+    let was_restarted = is_former || started_after(facts, now, since);
+    since <= switch.at && was_restarted && started_at(facts, now) <= switch.at.0 + LONG_AGO_MS
 }
 
 /// Whether a process can be the successor of one that was judged down at `lost_at`.
 fn started_after(facts: &Facts, now: Timestamp, lost_at: Timestamp) -> bool {
-    now.0.saturating_sub(facts.uptime_s * 1_000) + 2 * TOGETHER_MS >= lost_at.0
+    started_at(facts, now) + 2 * TOGETHER_MS >= lost_at.0
+}
+
+fn started_at(facts: &Facts, now: Timestamp) -> u64 {
+    now.0.saturating_sub(facts.uptime_s * 1_000)
 }
 
 /// Whether the instance has a replication id that the group has, or had. The group may have moved on while no node was there to record

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::core::failover_planner::testing::scene;
 use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
-use crate::core::model::{Group, LinkState, OldCopy, Sighting, Verdict};
+use crate::core::model::{LinkState, OldCopy, Sighting, Verdict};
 
 const NOW: Instant = Instant(1_000_000);
 
@@ -104,6 +104,22 @@ fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
     assert!(!is_awaited(away, 1_000, |facts| facts.keys = 0));
     let copies = |facts: &mut Facts| (facts.keys, facts.sync_in_progress) = (0, true);
     assert!(!is_awaited(Verdict::Up, 1_000, copies));
+}
+
+#[test]
+fn an_emptied_primary_is_replaced_by_an_old_copy_and_not_by_a_replica_that_has_nothing() {
+    let replaces = |change: fn(&mut Facts, &mut Member)| {
+        more(|primary, replica, known| {
+            (primary.keys, primary.primary_offset, primary.second_offset) = (0, 0, 0);
+            primary.lineage.as_mut().unwrap().replid2 = None;
+            change(replica, known);
+        })
+    };
+    assert!(replaces(|replica, known| {
+        (replica.run_id, known.old) = (RunId::new("restarted too"), Some(OldCopy::Restarted));
+        (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
+    }));
+    assert!(!replaces(|replica, _| (replica.replica_offset, replica.keys) = (0, 0)));
 }
 
 #[test]
