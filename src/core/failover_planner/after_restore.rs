@@ -177,7 +177,7 @@ mod tests {
 
     use super::*;
     use crate::core::detection::Tally;
-    use crate::core::failover_planner::safety::identity::Elsewhere;
+    use crate::core::failover_planner::Elsewhere;
     use crate::core::failover_planner::testing::scene;
     use crate::core::failover_planner::{self, Action, Memory, Scene, safety::brake};
     use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};

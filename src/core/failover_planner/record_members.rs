@@ -15,7 +15,7 @@ use crate::core::failover_planner::safety::identity::{
 };
 use crate::core::failover_planner::safety::promoted_abroad::is_promoted_abroad;
 use crate::core::failover_planner::safety::returned_primary;
-use crate::core::failover_planner::safety::stranger::{is_undecided, why_no_orders};
+use crate::core::failover_planner::safety::stranger::{Occupant, why_no_orders};
 use crate::core::failover_planner::{Scene, host_names, same_process};
 use crate::core::model::{Address, Age, Aof, Facts, Group, Member, OldCopy, ReplicaLine, Role};
 use crate::core::state::{Command, EVIDENCE_LEVEL};
@@ -142,7 +142,7 @@ fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, 
         }
         return Some(member);
     }
-    if is_undecided(builder.scene, address, member, facts) {
+    if Occupant::of(builder.scene, address, member, facts).is_undecided() {
         return None;
     }
     if address == builder.group.primary {

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::model::{Address, Age, Facts, Group, Member, ReplicaLine, Role, RunId, Stage};
-use crate::core::state::Command;
+use crate::core::state::{Command, OTHER_ADDRESSES};
 
 /// How long an instance that the primary lists may take to answer before it is compared with those that answer elsewhere.
 const SILENT_MS: Age = 2_000;
@@ -24,7 +24,7 @@ const SILENT_MS: Age = 2_000;
 pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     let group = builder.group;
     let may_have = group.members.len() > 1 || !group.other_addresses.is_empty();
-    if builder.proposes() || !may_have || !builder.scene.elsewhere.keeps_other_addresses() {
+    if builder.proposes() || !may_have || !builder.scene.elsewhere.has_level(OTHER_ADDRESSES) {
         return;
     }
     let silent = group.members.iter().filter(|(_, member)| member.run_id.is_none());

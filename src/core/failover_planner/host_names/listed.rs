@@ -10,12 +10,15 @@ use super::{CALM_MS, Pace, UNSETTLED_MS, fresh_lookup, request_lookup};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::same_replid;
 use crate::core::model::{Address, Facts, Group, NamedReplica, Role};
-use crate::core::state::Command;
+use crate::core::state::{Command, NAMES_LEVEL};
 
 /// Proposes that a record yields its address. The replica there is then discovered like any other.
 pub(in crate::core::failover_planner) fn claim_listed(builder: &mut PlanBuilder<'_>) {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
-    let Some((facts, _)) = builder.facts(group.primary).filter(|_| elsewhere.relocates()) else {
+    let Some((facts, _)) = builder
+        .facts(group.primary)
+        .filter(|_| elsewhere.has_level(NAMES_LEVEL))
+    else {
         return;
     };
     let resolved = |line: &NamedReplica| {

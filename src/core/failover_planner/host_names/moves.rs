@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use super::{Lookup, Pace, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::safety::identity::of_group_lineage;
-use crate::core::failover_planner::safety::stranger;
+use crate::core::failover_planner::safety::stranger::{self, Occupant};
 use crate::core::model::{Address, Facts, Group, Member, Membership, Role, Verdict};
-use crate::core::state::{Command, Relocation, State};
+use crate::core::state::{Command, NAMES_LEVEL, Relocation, State};
 
 /// The record that has an address.
 pub enum Holder<'a> {
@@ -70,7 +70,7 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
     if moves.is_empty() || is_pending {
         return;
     }
-    if !builder.scene.elsewhere.relocates() {
+    if !builder.scene.elsewhere.has_level(NAMES_LEVEL) {
         return readdress(builder, &moves);
     }
     let mut vacated: Vec<Address> = moves
@@ -121,7 +121,7 @@ fn destination<'a>(
     // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
     let is_suspect = address == builder.group.primary
         && (stranger::why_no_orders(builder.scene, address, member, facts).is_some()
-            || stranger::is_unrelated_primary(builder.scene, member, facts));
+            || Occupant::of(builder.scene, builder.group.primary, member, facts).is_unrelated_primary());
     let is_ours = !is_suspect && !is_of_another_group(builder, member, facts);
     (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::Order;
 use crate::core::failover_planner::safety::identity;
-use crate::core::failover_planner::safety::stranger::is_strange;
+use crate::core::failover_planner::safety::stranger::Occupant;
 use crate::core::failover_planner::safety::sync_source::{has_lost_data, would_lose_foreign_data};
 use crate::core::failover_planner::same_process::is_primary_itself;
 use crate::core::model::{Address, Facts, Failover, FailoverKind, Group, RunId, Sighting, Stage, Timestamp, Verdict};
@@ -80,8 +80,15 @@ fn lacks_source_data(group: &Group, sightings: &BTreeMap<Address, Sighting>, cop
 }
 
 fn is_stranger(group: &Group, sightings: &BTreeMap<Address, Sighting>, address: Address, read: Read<'_>) -> bool {
-    let member = group.members.get(&address);
-    member.is_some_and(|member| is_strange(group, sightings, read.wall, address, member, read.facts).is_some())
+    let occupant = group.members.get(&address).map(|member| Occupant {
+        group,
+        sightings,
+        now: read.wall,
+        address,
+        member,
+        facts: read.facts,
+    });
+    occupant.and_then(Occupant::why_strange).is_some()
 }
 
 /// The rule that an order would break, as text; `None` if the order is allowed.

@@ -1,8 +1,8 @@
 use super::*;
 use crate::core::failover_planner::testing::OtherGroup;
-use crate::core::model::ReplicaLine;
 use crate::core::model::testing::{ADDRESSES, facts, group, member};
-use crate::core::state::{Command, Entry, LEVEL, apply};
+use crate::core::model::{ReplicaLine, Timestamp};
+use crate::core::state::{Command, Entry, LEVEL, State, apply};
 
 const FOREIGN: &str = "192.168.0.9:6379";
 
