@@ -21,7 +21,21 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         105_149,
         107_657,
         109_128,
+        109_749,
+        200_599,
+        203_662,
+        204_078,
+        218_123,
         300_052,
+        305_108,
+        306_578,
+        306_783,
+        310_324,
+        401_334,
+        413_956,
+        414_262,
+        416_923,
+        514_613,
         710_007_535,
         720_000_096,
         240_391_274_000_002_260,
@@ -66,6 +80,9 @@ pub(crate) fn run(mut world: Simulation) -> Run {
         }
         Ok(())
     });
+    if result.is_err() {
+        world.tell_the_end();
+    }
     Run {
         result,
         coverage: world.take_coverage(),

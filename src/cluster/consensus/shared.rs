@@ -210,7 +210,9 @@ impl Core {
         let lease = self.lease();
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
-        let leads = metrics.state == ServerState::Leader && self.leadership.borrow().me;
+        // After a stall this node may be elected again before it has caught up with the terms in between.
+        let leadership = *self.leadership.borrow();
+        let leads = metrics.state == ServerState::Leader && leadership.me && leadership.term == metrics.current_term;
         if !leads || metrics.running_state.is_err() || self.gives_away(metrics.current_term) {
             return false;
         }

@@ -16,7 +16,7 @@ use crate::core::model::{
     Address, Age, Aof, Facts, Fork, Group, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
 };
 use crate::core::resp::request;
-use crate::core::state::{Command, FORKS_LEVEL};
+use crate::core::state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
 use crate::core::text::count;
 
 const REQUEST_LIMIT: Duration = Duration::from_millis(200);
@@ -51,9 +51,10 @@ impl Leaving<'_> {
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.facts);
         if facts.role == Role::Replica {
-            // While its link is up, its source has all that it has.
+            // A member that it is linked to has all that it has, and is accounted for in its turn. A keeper is reset without that.
+            let is_covered = facts.primary_link_up && facts.primary.is_none_or(|source| self.group.has_address(source));
             let surplus = surplus_of_replica(self.group, &facts, primary.as_deref());
-            if let Some(surplus) = surplus.filter(|_| !facts.primary_link_up) {
+            if let Some(surplus) = surplus.filter(|_| !is_covered) {
                 self.report_surplus(surplus).await;
             }
             return Writes::GoOn;
@@ -104,6 +105,7 @@ impl Leaving<'_> {
             saved,
             kept: None,
             switch: own.switch,
+            run_id: (context.state().header().level >= EVIDENCE_LEVEL).then(|| facts.run_id.clone()),
         };
         self.commit(lost).await;
         writes
@@ -135,6 +137,7 @@ impl Leaving<'_> {
             saved: None,
             kept: None,
             switch,
+            run_id: None,
         };
         self.commit(lost).await;
     }

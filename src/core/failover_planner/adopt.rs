@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use crate::core::failover_planner::host_names;
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::model::{Address, Facts, Member, Role};
 use crate::core::state::{Command, SwitchProof};
@@ -70,6 +71,9 @@ pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Comma
         return None;
     }
     let (facts, _) = builder.facts(address)?;
+    if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &facts) {
+        return None;
+    }
     let (group, on) = builder.target();
     Some(Command::Adopt {
         group,

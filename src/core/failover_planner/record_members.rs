@@ -192,6 +192,13 @@ fn priority(member: &Member, facts: &Facts) -> Option<u32> {
 /// The primary by its INFO, which passed the identity checks.
 fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> Option<Member> {
     let group = builder.group;
+    // A new process that was quarantined has not been compared with the replicas yet.
+    if facts.role == Role::Primary && member.quarantine.is_some() && member.was_restarted(facts) {
+        return Some(Member {
+            quarantine: None,
+            ..member.clone()
+        });
+    }
     if facts.role == Role::Primary {
         // Whether another instance has more is decided after the failover that promoted it.
         let is_open = group.failover.is_some() && member.run_id.as_ref() == Some(&facts.run_id);
@@ -268,7 +275,9 @@ fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &F
     // Its first copy may be on its way: until that is there, it has what it had.
     let is_first_copy = facts.primary_link_down_ms.is_none();
     let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
-    let copied_nothing = has_copied_nothing && facts.replica_offset <= Facts::NO_OFFSET;
+    // A primary may have served before it was made a replica. Any other offset comes from a copy.
+    let has_own_offset = facts.role == Role::Replica && Some(member) == group.primary_member();
+    let copied_nothing = has_copied_nothing && (facts.replica_offset <= Facts::NO_OFFSET || has_own_offset);
     // The key count of a queue passes through zero.
     let is_own_file = facts.aof == Aof::InUse && estimate::resembles(facts, &recent_key_counts(builder));
     let has_data = member.non_empty && facts.keys > 0 || is_own_file;

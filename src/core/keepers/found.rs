@@ -60,6 +60,7 @@ impl Keepers {
                     saved: None,
                     kept: Some(kept),
                     switch: Some(lost.switch),
+                    run_id: None,
                 };
                 Some((group.id, lost))
             })

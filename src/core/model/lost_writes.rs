@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::model::{Address, Facts, NodeId, Revision, Timestamp};
+use crate::core::model::{Address, Facts, NodeId, Revision, RunId, Timestamp};
 
 /// Where two histories part: a new primary goes on under another replication id than the former one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub struct LostWrites {
     /// The switch that left them behind; `None` if the instance was not a primary of the group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<Revision>,
+    /// The master that had taken them. The next process at its address may lose just as many.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_id: Option<RunId>,
 }
 
 /// A file with lost writes.

@@ -201,6 +201,11 @@ impl PlannedWatch {
         times: Times,
         now: Instant,
     ) -> Vec<PlannedStep> {
+        // A new leader that stalls has not heard the other nodes meanwhile.
+        let was_new = self.look_at > self.since && !self.knows_proxies(self.look_at);
+        if was_new && now.since(self.look_at) >= PROXIES_KNOWN_MS {
+            self.since = now;
+        }
         let concerned = state.groups_with_planned_work();
         self.pauses.retain(|id, _| concerned.contains(id));
         self.given_up.count(state, &concerned);
@@ -209,8 +214,7 @@ impl PlannedWatch {
         self.reached.retain(|host| state.drain(*host).is_some());
         self.committed.retain(|host| state.drain(*host).is_some());
         let is_moving = |id: &GroupId| is_busy(*id) || state.group(*id).is_some_and(|group| moves_by_plan(group));
-        let is_new = now.since(self.since) < PROXIES_KNOWN_MS;
-        let waits_for_last = is_new || concerned.iter().any(is_moving);
+        let waits_for_last = !self.knows_proxies(now) || concerned.iter().any(is_moving);
         let mut fleet = Fleet {
             state,
             seen,
@@ -251,7 +255,7 @@ impl PlannedWatch {
     ) -> (Reasons, u64) {
         let groups = fleet.state.groups_of_drain(host, drain);
         let mut reasons = fleet.lagging_proxies(&groups, &drain.ignored_proxies);
-        let proxies_follow = reasons.is_empty() && fleet.now.since(self.since) >= PROXIES_KNOWN_MS;
+        let proxies_follow = reasons.is_empty() && self.knows_proxies(fleet.now);
         let moving = match drain.is_in_force() {
             true => fleet.state.primaries_on(host).map(|group| group.id).collect(),
             false => drain.primaries.keys().copied().collect(),

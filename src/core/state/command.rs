@@ -89,7 +89,7 @@ impl Entry {
 /// | 5 | [`PoolConfig::requests_per_second`](crate::core::pools::PoolConfig::requests_per_second) |
 /// | 5 | [`Command::RedisCluster`], [`Command::Joined`], [`PoolConfig::home`](crate::core::pools::PoolConfig::home) |
 /// | 6 | [`Command::Relocate`] |
-/// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](crate::core::model::Switch::to_run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
+/// | 6 | [`Member::ephemeral`], [`Switch::to_run_id`](crate::core::model::Switch::to_run_id), [`LostWrites::run_id`](crate::core::model::LostWrites::run_id), `accept-loss-after-milliseconds`; an operator's failover to the recorded primary |
 pub const LEVEL: u32 = 6;
 /// From this level on nodes keep which members persist nothing, and which process a switch promoted.
 pub const EVIDENCE_LEVEL: u32 = 6;

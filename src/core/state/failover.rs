@@ -311,7 +311,8 @@ pub(super) fn abort((mut group, failover): Open, change: &mut Change<'_>, fault:
         return Err(Rejection::NoSuchFailover);
     }
     group.failover = None;
-    if Regions::of(change.state).is_some() {
+    // Regions may be declared before the candidate answers again.
+    if Regions::of(change.state).is_some() || change.level() >= super::EVIDENCE_LEVEL {
         group.given_up.insert(failover.candidate, change.now());
         if matches!(failover.stage, Stage::Undo { .. }) && change.level() >= HALVES_LEVEL {
             group.given_up.insert(failover.old_primary, change.now());

@@ -9,7 +9,8 @@ use crate::core::state::apply::{Change, replica_of};
 pub(super) fn lose(change: &mut Change<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
     let group = change.state.group(id).ok_or(Rejection::NoSuchGroup)?;
     let is_known = |known: &Arc<LostWrites>| {
-        (known.instance, &known.loss, known.switch) == (lost.instance, &lost.loss, lost.switch)
+        known.run_id == lost.run_id
+            && (known.instance, &known.loss, known.switch) == (lost.instance, &lost.loss, lost.switch)
     };
     // What was saved stays within reach.
     let has_file = |known: &Arc<LostWrites>| {

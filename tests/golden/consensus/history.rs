@@ -128,5 +128,6 @@ pub(super) fn lost_writes() -> LostWrites {
         }),
         kept: None,
         switch: Some(70),
+        run_id: None,
     }
 }

@@ -250,6 +250,7 @@ fn what_two_instances_lose_with_one_switch_is_kept_for_both() {
             saved: None,
             kept: None,
             switch: Some(switch),
+            run_id: None,
         };
         world.done(Command::LoseWrites { group, lost });
     }

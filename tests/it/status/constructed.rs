@@ -311,6 +311,7 @@ impl ConstructedFleet {
             saved: None,
             kept: None,
             switch: None,
+            run_id: None,
         };
         self.done(Command::Raise { level: LEVEL });
         self.done_before(ago_ms, Command::LoseWrites { group: group.id, lost });

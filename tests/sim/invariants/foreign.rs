@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::Group;
+use cfgserver_core::core::model::{Group, GroupId};
 
 use super::limits::Limit;
 use super::{Invariant, Scene};
@@ -14,6 +14,10 @@ use crate::redis::{Fleet, Index};
 pub(super) struct Foreign {
     /// The origins of data sets that were served at the address of a primary: clients have used them as the group's.
     primaries: BTreeSet<u32>,
+    /// The origins of the data sets that members have served.
+    origins: BTreeSet<(GroupId, u32)>,
+    /// The instances that have been unrelated servers at some time.
+    strangers: BTreeSet<Index>,
 }
 
 impl Invariant for Foreign {
@@ -22,14 +26,9 @@ impl Invariant for Foreign {
     }
 
     fn check(&mut self, scene: &dyn Scene, fact: &Fact) -> Result<(), String> {
+        let fleet = scene.fleet();
+        self.note(scene);
         match fact {
-            Fact::Committed { before, .. } => {
-                let fleet = scene.fleet();
-                let primaries = before.groups().filter_map(|group| fleet.at(group.primary));
-                let strangers = primaries.filter(|who| fleet.servers[*who].is_stranger && fleet.servers[*who].running);
-                self.primaries.extend(strangers.map(|who| fleet.origin_of_data(who)));
-                Ok(())
-            }
             Fact::OrderSent {
                 group,
                 applied,
@@ -39,13 +38,14 @@ impl Invariant for Foreign {
                 ..
             } => {
                 scene.judges(self.name());
-                let fleet = scene.fleet();
                 let Some(group) = applied.group(*group) else {
                     return Ok(());
                 };
                 let is_stranger = |who: &Index| {
                     let server = &fleet.servers[*who];
-                    server.is_stranger && server.running && server.run_id() == *run_id
+                    // A copy of the group's data has nothing of its own to lose.
+                    let has_joined = self.origins.contains(&(group.id, fleet.origin_of_data(*who)));
+                    server.is_stranger && !has_joined && server.running && server.run_id() == *run_id
                 };
                 match fleet
                     .at(*address)
@@ -60,7 +60,10 @@ impl Invariant for Foreign {
                     {
                         Ok(())
                     }
-                    Some(who) if Limit::StrangerLikeMember.applies(scene, looks_like_member(scene, group, who)) => {
+                    Some(who)
+                        if Limit::StrangerLikeMember
+                            .applies(scene, looks_like_member(scene, group, who, &self.strangers)) =>
+                    {
                         Ok(())
                     }
                     Some(who) => Err(format!(
@@ -74,6 +77,23 @@ impl Invariant for Foreign {
     }
 }
 
+impl Foreign {
+    fn note(&mut self, scene: &dyn Scene) {
+        let (fleet, state) = (scene.fleet(), scene.state());
+        let strangers = (0..fleet.servers.len()).filter(|who| fleet.servers[*who].is_stranger);
+        self.strangers.extend(strangers);
+        for group in state.groups() {
+            let Some(who) = fleet.at(group.primary).filter(|who| fleet.servers[*who].has_run) else {
+                continue;
+            };
+            match fleet.servers[who].is_stranger {
+                true => self.primaries.insert(fleet.origin_of_data(who)),
+                false => self.origins.insert((group.id, fleet.origin_of_data(who))),
+            };
+        }
+    }
+}
+
 /// Whether members have copied a stranger by themselves, or it has copied them.
 fn shares_data(fleet: &Fleet, group: &Group, who: Index) -> bool {
     let members = group.members.keys().filter_map(|address| fleet.at(*address));
@@ -83,10 +103,10 @@ fn shares_data(fleet: &Fleet, group: &Group, who: Index) -> bool {
 
 /// Whether a stranger shows nothing but its keys, and has the same workload or the address of a former primary. Nodes that were restored
 /// during an outage have no key counts to compare with, and a second stranger has as many keys.
-fn looks_like_member(scene: &dyn Scene, group: &Group, who: Index) -> bool {
+fn looks_like_member(scene: &dyn Scene, group: &Group, who: Index, strangers: &BTreeSet<Index>) -> bool {
     let server = &scene.fleet().servers[who];
     let was_primary = group.switches.iter().any(|switch| switch.from == server.address);
     let mut others = group.members.keys().filter(|other| **other != server.address);
-    let has_twin = others.any(|other| scene.server_at(*other).is_some_and(|other| other.is_stranger));
+    let has_twin = others.any(|other| scene.fleet().at(*other).is_some_and(|other| strangers.contains(&other)));
     !server.shows_origin() && (server.home.is_some() || was_primary || group.unproven || has_twin)
 }

@@ -3,9 +3,10 @@
 
 use cfgserver_core::core::model::{FailoverKind, Group};
 
+use super::well::has_data_of_another_group;
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
-use crate::redis::Span;
+use crate::redis::{Replica, Span};
 
 /// The manual: a replica may have been away for ten times down-after, and a busy one may lag by 20 s.
 const AWAY_DOWN_AFTERS: u64 = 10;
@@ -47,7 +48,14 @@ impl Invariant for OldData {
         let server = &fleet.servers[chosen];
         // A process that is gone is not promoted. Writes to a primary that came back empty are no reason to give up the data before.
         let is_related = fleet.origin_of_data(chosen) == fleet.origin_of_data(primary);
-        if !server.running || server.run_id() != *run_id || !is_related {
+        // Nor is one that has begun to load a copy since its last INFO.
+        let is_loading = matches!(server.replica, Replica::Loading { .. });
+        if is_loading
+            || !server.running
+            || server.run_id() != *run_id
+            || !is_related
+            || has_data_of_another_group(scene, group, primary)
+        {
             return Ok(());
         }
         scene.judges(self.name());

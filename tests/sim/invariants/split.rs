@@ -204,7 +204,9 @@ impl Split {
         let is_other = server
             .map(|server| &fleet.servers[server])
             .is_some_and(|server| server.home.is_none() || process.is_some_and(|known| known != server.run_id()));
-        if found == Some(written.value) || is_other {
+        // An operator may have made it a replica, and clients write to its source.
+        let is_replica = server.is_some_and(|server| fleet.servers[server].follows.is_some());
+        if found == Some(written.value) || is_other || is_replica {
             return Ok(());
         }
         Err(format!(

@@ -50,7 +50,10 @@ impl Invariant for Synced {
                 scene.judges(self.name());
                 let instance = &fleet.servers[*server];
                 let origins = self.origins.get(group);
-                let is_foreign = origins.is_some_and(|own| !own.contains(&fleet.origin_of_data(*server)));
+                let is_own = |who| origins.is_none_or(|own| own.contains(&fleet.origin_of_data(who)));
+                // What clients wrote to a member that restarted empty is the best data once all other keys are gone.
+                let is_all_gone = || (0..fleet.servers.len()).all(|who| !is_own(who) || fleet.keys(who) == 0);
+                let is_foreign = !is_own(*server) && (fleet.descends_from_first_data(*server) || !is_all_gone());
                 let is_race = self.replaced.too_late_to_know(scene, *server);
                 if instance.is_primary() && is_foreign && !is_race && !instance.version.starts_with('2') {
                     return Err(format!(

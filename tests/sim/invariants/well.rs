@@ -97,12 +97,24 @@ fn group_is_well(scene: &dyn Scene, group: &Group) -> Result<(), String> {
     }
     for (address, who) in running_replicas(scene, group) {
         let replica = &scene.fleet().servers[who];
-        let is_ours = !replica.is_stranger && replica.home == instance.home;
+        let is_ours =
+            !replica.is_stranger && replica.home == instance.home && !has_data_of_another_group(scene, group, who);
         if is_ours && !follows(scene, group, who, primary) && !needs_operator(scene, group, (address, who), primary) {
             return Err(format!("{} does not follow {}", replica.name, instance.name));
         }
     }
     Ok(())
+}
+
+/// Whether an instance has copied the primary of another group. The two halves of a split have the same home.
+pub(super) fn has_data_of_another_group(scene: &dyn Scene, group: &Group, who: Index) -> bool {
+    let (state, server) = (scene.state(), &scene.fleet().servers[who]);
+    let others = state.groups().filter(|other| other.id != group.id);
+    let mut primaries = others.filter_map(|other| scene.server_at(other.primary));
+    primaries.any(|primary| {
+        let has_its_stream = [Some(server.lineage), server.second_lineage].contains(&Some(primary.lineage));
+        has_its_stream && primary.is_primary() && primary.address != server.address
+    })
 }
 
 /// An instance that has to take over from a primary that does not serve.
@@ -153,7 +165,8 @@ fn needs_operator(scene: &dyn Scene, group: &Group, (address, who): (Address, In
         .into_iter()
         .flatten()
         .any(|it| is_abroad(it) && may_be_promoted(it));
-    let is_written = server.is_primary() && fleet.keys(who) > 0 && !fleet.descends_from_first_data(who);
+    let began_empty = !fleet.descends_from_first_data(who) || server.starts > 1 && server.second_offset == 0;
+    let is_written = server.is_primary() && (fleet.keys(who) > 0 || server.changes > 0) && began_empty;
     let is_unknown = server
         .follows
         .is_some_and(|source| !group.members.contains_key(&source));

@@ -292,7 +292,8 @@ impl Node {
 
     /// The majority lease holds, right now.
     pub(crate) fn holds_lease(&self, core: &Core) -> bool {
-        self.view.me && self.gives_away != self.view.term && core.holds_lease(self.id)
+        let is_elected_again = core.log.leader == Some(self.id) && core.log.term != self.view.term;
+        self.view.me && !is_elected_again && self.gives_away != self.view.term && core.holds_lease(self.id)
     }
 
     /// Somebody leads in a newer term, or in a term that it knows.

@@ -69,7 +69,7 @@ impl Fleet {
             self.ledger.set(fresh, Content { offset, at: now, keys });
         }
         let server = &mut self.servers[who];
-        server.running = true;
+        (server.running, server.has_run) = (true, true);
         (server.found_file, server.loaded_lineage) = (keeps_data, lineage);
         (server.was_in_sync, server.changes) = (false, 0);
         server.starts += 1;
@@ -115,11 +115,15 @@ impl Fleet {
                 let server = &self.servers[source];
                 (server.lineage, self.offset(source, self.now), server.home)
             }
-            None => (self.new_data_set(STRANGER_KEYS), 500_000, None),
+            None => {
+                // Unrelated streams are not equally long.
+                let data = self.new_data_set(STRANGER_KEYS);
+                (data, 500_000 * u64::from(data), None)
+            }
         };
         let server = &mut self.servers[who];
         (server.lineage, server.second_lineage, server.offset) = (lineage, None, offset);
-        server.last_full_sync = Some((lineage, offset));
+        (server.last_full_sync, server.has_run) = (Some((lineage, offset)), false);
         (server.home, server.is_stranger, server.saved_follows) = (home, true, follows);
     }
 

@@ -17,6 +17,8 @@ pub(crate) struct Server {
     pub(crate) host: Option<String>,
     /// An unrelated server has taken the address, and still has its own data.
     pub(crate) is_stranger: bool,
+    /// A process has been started with the data that it has now.
+    pub(crate) has_run: bool,
     /// The group whose data it is meant to hold; `None`: a stranger at a reused address.
     pub(crate) home: Option<usize>,
     pub(crate) version: &'static str,
@@ -152,6 +154,7 @@ impl Server {
             first_address: address,
             host: None,
             is_stranger: false,
+            has_run: true,
             home,
             version: "7.0.15",
             host_up: true,

@@ -60,10 +60,7 @@ impl Simulation {
                 self.core.after(LOOK_MS, Event::Look);
                 Ok(())
             }
-            Err(why) => {
-                self.tell_the_end();
-                Err(format!("{} s after the last fault: {why}", waited / 1_000))
-            }
+            Err(why) => Err(format!("{} s after the last fault: {why}", waited / 1_000)),
         }
     }
 
@@ -111,8 +108,8 @@ impl Simulation {
             .map_err(|why| format!("what operators heard has no order: {why}"))
     }
 
-    /// What the story ends with when not all is well.
-    fn tell_the_end(&mut self) {
+    /// Ends the story of a failed run with the state of the groups, the leader and the instances.
+    pub(crate) fn tell_the_end(&mut self) {
         if !self.core.story.is_kept() {
             return;
         }
@@ -141,13 +138,16 @@ impl Simulation {
         for who in 0..self.core.fleet.servers.len() {
             let server = &self.core.fleet.servers[who];
             let text = format!(
-                "follows {:?}, {:?}, running {}, lineage {} {:?}, keys {}, quirks {} {}",
+                "follows {:?}, {:?}, running {}, lineage {} at {}, {:?} until {}, keys {} ({} loaded), quirks {} {}",
                 server.follows,
                 server.replica,
                 server.running,
                 server.lineage,
+                self.core.fleet.offset(who, self.core.now),
                 server.second_lineage,
+                server.second_offset,
                 self.core.fleet.keys(who),
+                server.loaded_keys,
                 server.no_config_file,
                 server.no_config_command
             );

@@ -294,6 +294,10 @@ fn rank(
     let left_behind = left_behind(builder, facts);
     let primary = builder.facts(builder.group.primary);
     let primary = primary.as_ref().map(|(facts, _)| &**facts);
+    // A restarted primary goes on record only after its replicas.
+    let continued = primary.and_then(|primary| primary.lineage.as_ref());
+    let its = facts.lineage.as_ref();
+    let is_ours = related(lineage, its) || related(lineage, continued) && related(continued, its);
     let is_hindered = hindrance(facts, primary).is_some();
     let is_planned = purpose.has_primary();
     let stays_away = !home::leads_back(builder, address);
@@ -314,7 +318,7 @@ fn rank(
         left_behind_by_plan: if is_planned { left_behind } else { 0 },
         priority: priority(member, facts),
         stays_away_by_plan: purpose.moves_by_plan() && stays_away,
-        other_lineage: lineage.is_some() && !related(lineage, facts.lineage.as_ref()),
+        other_lineage: lineage.is_some() && !is_ours,
         data: std::cmp::Reverse(data),
         hindered: is_hindered,
         needs_replicas: facts.needs_replicas,

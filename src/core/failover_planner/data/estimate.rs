@@ -4,7 +4,7 @@
 //! and protect data from being overwritten.
 
 use crate::core::failover_planner::data::missing_keys::KEY_BYTES;
-use crate::core::model::{Age, Aof, Facts, GroupConfig, KeyCount, Loaded};
+use crate::core::model::{Age, Facts, GroupConfig, KeyCount, Loaded};
 
 /// Data is stale if it lacks the writes of this many times down-after (Sentinel's rule)...
 const STALE_DOWN_AFTERS: u64 = 10;
@@ -27,7 +27,7 @@ pub(in crate::core::failover_planner) const ORDINARY_PART: u64 = 4;
 /// One in this many keys is not worth a warning.
 const NEGLIGIBLE_PART: u64 = 100;
 /// Smaller key counts cannot be compared by their ratio: a queue that was seen empty may have a few jobs a moment later.
-const FEW_KEYS: u64 = 10;
+pub(in crate::core::failover_planner) const FEW_KEYS: u64 = 10;
 
 /// For how long the link of a replica may have been down before its primary was.
 pub(super) fn cut_off_limit_ms(config: &GroupConfig) -> Age {
@@ -62,6 +62,11 @@ pub(in crate::core::failover_planner) fn is_far_fewer(keys: u64, than: u64) -> b
     keys < than / FAR_FEWER
 }
 
+/// Whether two offsets are too close for unrelated streams.
+pub(in crate::core::failover_planner) fn is_near(offset: u64, to: u64) -> bool {
+    offset.abs_diff(to) <= to / NEGLIGIBLE_PART + FEW_KEYS * KEY_BYTES
+}
+
 /// How many keys a replica may lack at the offset of its primary.
 pub(super) fn tolerated_gap(primary: KeyCount) -> u64 {
     primary.volatile_keys / ORDINARY_PART + primary.keys / NEGLIGIBLE_PART
@@ -76,9 +81,7 @@ pub(in crate::core::failover_planner) fn has_lost_keys(
     may_be_new: bool,
 ) -> bool {
     let expected = fewest_lasting(lately).map_or(lasting(other), |fewest| fewest.min(lasting(other)));
-    // An append-only file lacks the last second at most.
-    let is_comparable = restarted.aof != Aof::InUse || expected > FEW_KEYS;
-    let lacks_lasting = is_comparable && lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
+    let lacks_lasting = expected > FEW_KEYS && lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
     lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
@@ -103,7 +106,7 @@ pub(in crate::core::failover_planner) fn is_far_more(keys: u64, lately: &[KeyCou
     is_far_fewer(most.max(FEW_KEYS).saturating_add(unseen), keys)
 }
 
-/// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes after the last count.
+/// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes between two counts.
 pub(in crate::core::failover_planner) fn is_too_large_for_former_primary(
     facts: &Facts,
     lately: &[KeyCount],

@@ -163,15 +163,14 @@ pub(in crate::core::failover_planner) fn is_leftover(builder: &PlanBuilder<'_>, 
 /// Whether this process has had a complete copy of the present timeline of the group, and still knows its place in it.
 /// Then its data is what the primary had at that offset, also if that was nothing.
 pub(in crate::core::failover_planner) fn is_complete(group: &Group, facts: &Facts) -> bool {
-    group
-        .primary_lineage()
-        .is_some_and(|ours| is_complete_copy(&ours.replid, facts))
+    let ours = group.primary_lineage().filter(|_| !facts.sync_in_progress);
+    ours.is_some_and(|ours| is_complete_copy(&ours.replid, facts))
 }
 
-/// The same for any timeline.
+/// The same for any timeline, also while the next copy is on its way.
 pub(in crate::core::failover_planner) fn is_complete_copy(replid: &str, facts: &Facts) -> bool {
     let was_connected = facts.primary_link_up || facts.primary_link_down_ms.is_some();
-    let has_place = facts.replica_offset != Facts::NO_OFFSET && !facts.is_copying();
+    let has_place = facts.replica_offset != Facts::NO_OFFSET && !facts.loading;
     let is_its = facts.lineage.as_ref().is_some_and(|its| *its.replid == *replid);
     facts.role == Role::Replica && was_connected && has_place && is_its
 }

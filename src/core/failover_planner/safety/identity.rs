@@ -72,7 +72,8 @@ fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, 
 /// Whether the data descends from that of the group, or from the recorded data of this member.
 pub(in crate::core::failover_planner) fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) -> bool {
     let own = member.lineage.as_ref().filter(|_| member.synced);
-    related(facts.lineage.as_ref(), group.primary_lineage()) || related(facts.lineage.as_ref(), own)
+    let its = facts.lineage.as_ref();
+    related(its, group.primary_lineage()) || related(its, own) || member.synced && has_id_of_its_own(member, facts)
 }
 
 /// The other group whose data the instance has, if a group has recorded that data.
@@ -122,9 +123,10 @@ pub(in crate::core::failover_planner) fn is_source_of(
     group.has_address(address) || was_primary(group, address) || elsewhere.is_keeper(address)
 }
 
-/// Whether the address was the primary of this group, as far as the remembered switches show.
+/// Whether the address was the primary of this group, as far as the remembered switches show. A group that was just split off has none.
 pub(in crate::core::failover_planner) fn was_primary(group: &Group, address: Address) -> bool {
-    address == group.primary || group.switches_from(address).next().is_some()
+    let is_being_replaced = group.failover.as_ref().is_some_and(|open| open.old_primary == address);
+    address == group.primary || is_being_replaced || group.switches_from(address).next().is_some()
 }
 
 /// Whether both are known and have the same first replication id now.
@@ -132,11 +134,14 @@ pub(in crate::core::failover_planner) fn same_replid(one: Option<&Lineage>, othe
     one.zip(other).is_some_and(|(one, other)| one.replid == other.replid)
 }
 
-/// Whether the replication id of a master says nothing about the origin of its data. Dragonfly and active replicas of
-/// KeyDB draw a new one at the start or the promotion, without a second one that shows the origin.
+/// Whether the recorded process is a master whose replication id says nothing about the origin of its data. A restarted Redis draws a new
+/// one for its first replica, and Dragonfly and KeyDB at a promotion too, without a second one that shows the origin.
 pub(in crate::core::failover_planner) fn has_id_of_its_own(member: &Member, facts: &Facts) -> bool {
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
-    facts.role == Role::Primary && same_process && (!facts.run_id.is_drawn() || member.lineage.is_none())
+    let has_no_origin = member.old.is_some() && facts.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
+    facts.role == Role::Primary
+        && same_process
+        && (has_no_origin || !facts.run_id.is_drawn() || member.lineage.is_none())
 }
 
 /// Whether the instance copied data that is neither the group's nor its own recorded data. A restarted master has a new
@@ -164,8 +169,9 @@ pub(in crate::core::failover_planner) fn copied_other_data(
 /// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
 fn is_copy_of_replica(group: &Group, facts: &Facts) -> bool {
     // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
+    let source = group.followed_replica(facts);
     let has_data =
-        |address, replica: &Member| (replica.synced || facts.primary == Some(address)) && replica.quarantine.is_none();
+        |address, replica: &Member| (replica.synced || source == Some(address)) && replica.quarantine.is_none();
     let mut sources = group
         .replicas()
         .filter(|(address, replica)| has_data(**address, replica));

@@ -9,7 +9,7 @@
 
 use crate::core::defects::{self, Mutation};
 use crate::core::failover_planner::candidates::selection::{Purpose, select};
-use crate::core::failover_planner::data::estimate::{self, MOMENT_MS, lasting};
+use crate::core::failover_planner::data::estimate::{self, FEW_KEYS, MOMENT_MS, lasting};
 use crate::core::failover_planner::data::{Replica, freshness, recent_key_counts, waiting};
 use crate::core::failover_planner::plan_builder::PlanBuilder;
 use crate::core::failover_planner::record_members::{in_sync, kept_its_data};
@@ -17,7 +17,7 @@ use crate::core::failover_planner::safety::identity::{related, same_replid};
 use crate::core::failover_planner::stages::no_failover;
 use crate::core::failover_planner::{Memory, Scene, Unfit, host_names, maintenance};
 use crate::core::model::{
-    Address, Age, Aof, Facts, FailoverKind, Group, Instant, LeftAlone, Lineage, Loaded, Member, Position, Role, RunId,
+    Address, Age, Aof, Facts, FailoverKind, Instant, LeftAlone, Lineage, Loaded, Member, Role, RunId,
 };
 
 /// How long to wait for fresh INFO of the replicas.
@@ -56,8 +56,11 @@ impl Returned {
         if primary.run_id.is_drawn() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
             return None;
         }
-        // An append-only file has no history. Its keys may have expired or been deleted since.
-        let has_nothing = primary.keys == 0 && primary.aof != Aof::InUse && !has_history(group, primary);
+        // Keys may have expired or been deleted since a file was loaded. A snapshot shows its place, if only in the timeline of a process
+        // that nobody saw; an append-only file has no history.
+        let place = primary.fork_position().map(|fork| fork.offset);
+        let has_history = place.is_some() || related(group.primary_lineage(), primary.lineage.as_ref());
+        let has_nothing = primary.keys == 0 && primary.aof != Aof::InUse && !has_history;
         // Without a run id only the replication id shows a restart.
         let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_drawn();
         let is_emptied = is_restarted && has_nothing && member.non_empty;
@@ -75,8 +78,6 @@ impl Returned {
         {
             return None;
         }
-        // A snapshot of a replica may be from before the first key, or after the last one: its place in the history tells.
-        let place = primary.fork_position().map(|fork| fork.offset);
         let first = || Self {
             at: now,
             is_restarted,
@@ -94,15 +95,6 @@ impl Returned {
             ..known.unwrap_or_else(first)
         })
     }
-}
-
-/// Whether the primary continues its recorded timeline, or that of a process which only its replicas are on record with.
-fn has_history(group: &Group, primary: &Facts) -> bool {
-    let mut copied = group
-        .replicas()
-        .filter_map(|(_, copy)| copy.lineage.as_ref().filter(|_| copy.synced));
-    let was_copied = |fork: Position| copied.any(|copy| copy.replid == fork.replid);
-    related(group.primary_lineage(), primary.lineage.as_ref()) || primary.fork_position().is_some_and(was_copied)
 }
 
 /// Opens a failover to the replica with most of the history, if the primary is back with less. Returns whether anything else
@@ -239,7 +231,9 @@ fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &Facts, retu
         _ => 0,
     };
     let served_ms = builder.now.since(returned.at).max(primary.uptime_s * 1_000);
-    if replica.keys < written_keys && served_ms > MOMENT_MS {
+    // Where the version does not show that it started empty, it may have loaded the replica's few jobs and finished them.
+    let may_be_done = !primary.loaded_nothing() && replica.keys < FEW_KEYS;
+    if replica.keys <= written_keys && (served_ms > MOMENT_MS || may_be_done) {
         return false;
     }
     // A primary that serves is not replaced by stale data.

@@ -16,14 +16,12 @@
 //!
 //! Data of a primary is judged only when its name moves. At its own address, its replicas copy it whatever the nodes do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::core::failover_planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS, TOGETHER_MS};
 use crate::core::failover_planner::data::key_counts;
-use crate::core::failover_planner::safety::identity::{
-    evidence, has_id_of_its_own, related, same_replid, was_primary, with_advice,
-};
+use crate::core::failover_planner::safety::identity::{evidence, related, same_replid, was_primary, with_advice};
 use crate::core::failover_planner::{Memory, Scene};
 use crate::core::model::{
     Address, Facts, Group, KeyCount, Lineage, Loaded, Member, OldCopy, Position, Quarantine, QuarantineKind, Role,
@@ -94,7 +92,8 @@ impl<'a> Occupant<'a> {
         let Self {
             group, member, facts, ..
         } = self;
-        if self.address == group.primary || facts.role != Role::Primary || facts.loading || member.promoted {
+        let is_promoted = member.promoted && !member.was_restarted(facts);
+        if self.address == group.primary || facts.role != Role::Primary || facts.loading || is_promoted {
             return None;
         }
         let was_primary = was_primary(group, self.address);
@@ -139,17 +138,20 @@ impl<'a> Occupant<'a> {
         let parent = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
         let is_child = parent.is_some() && parent == member.lineage.as_ref().map(|known| &known.replid);
         let is_on_record = member.run_id.as_ref() == Some(&facts.run_id) || is_child;
-        if has_id_of_its_own(member, facts) || is_on_record && (member.synced || member.non_empty) {
+        if is_on_record && (member.synced || member.non_empty) {
             return false;
         }
+        let replaced = self.group.switches_from(self.address).next_back();
+        // It may have followed a promoted replica that never went on record: offsets continue over switches.
+        let switched_at = replaced.and_then(|switch| Some(switch.fork.as_ref()?.first));
+        let continues = is_child || switched_at.is_some_and(|at| estimate::is_near(facts.second_offset, at));
         // A snapshot without keys may be from before it joined the group: then all its keys are from clients.
-        if parent.is_some() && !facts.loaded_nothing() && !is_child {
+        if parent.is_some() && !facts.loaded_nothing() && !continues {
             return true;
         }
         if self.address == self.group.primary {
             return self.is_too_large_for_primary();
         }
-        let replaced = self.group.switches_from(self.address).next_back();
         if let Some(switch) = replaced.filter(|switch| self.was_just_replaced(switch)) {
             return self.is_too_large_for_former_primary(switch);
         }
@@ -178,15 +180,14 @@ impl<'a> Occupant<'a> {
     }
 
     fn is_too_large_for_former_primary(self, switch: &Switch) -> bool {
-        // Its stream went on after the last sample.
         let stream = self.own_stream();
-        let last_sample = key_counts(self.sightings, stream)
-            .iter()
-            .map(|count| count.offset)
-            .max();
-        let fork = switch.fork.as_ref().zip(last_sample);
-        let unseen = fork.map_or(0, |(fork, last)| fork.first.saturating_sub(last));
-        let is_comparable = stream.is_none() || last_sample.is_some();
+        let samples = key_counts(self.sightings, stream);
+        let is_comparable = stream.is_none() || !samples.is_empty();
+        // Its stream went on between the samples, and after the last one.
+        let ends = samples.iter().map(|count| count.offset);
+        let ends: BTreeSet<u64> = ends.chain(switch.fork.as_ref().map(|fork| fork.first)).collect();
+        let gaps = ends.iter().zip(ends.iter().skip(1)).map(|(from, to)| to - from);
+        let unseen = gaps.max().unwrap_or_default();
         is_comparable && estimate::is_too_large_for_former_primary(self.facts, &self.key_counts(stream), unseen)
     }
 
@@ -198,7 +199,12 @@ impl<'a> Occupant<'a> {
     /// How many keys any member had lately in `stream`, and the other members in whatever stream.
     fn key_counts(self, stream: Option<&Lineage>) -> Vec<KeyCount> {
         let mut counts = key_counts(self.sightings, stream);
-        for (_, seen, shown) in self.other_copies() {
+        // Another restarted instance may be an unrelated server itself.
+        let is_proven = |(other, _, shown): &(Address, &Sighting, &Facts)| {
+            let member = &self.group.members[other];
+            *other == self.group.primary || member.old != Some(OldCopy::Restarted) && !member.was_restarted(shown)
+        };
+        for (_, seen, shown) in self.other_copies().filter(is_proven) {
             counts.extend(seen.written.all_key_counts());
             counts.extend((!shown.loading).then(|| KeyCount::shown(shown)));
         }

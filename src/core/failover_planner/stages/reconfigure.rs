@@ -85,9 +85,9 @@ fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> R
     // The order was sent while the bridge was out of reach. It ends the replication from the bridge.
     let seen = builder.facts(address);
     let is_leaving = match order {
-        FollowOrder::UnderWay => true,
+        FollowOrder::UnderWay | FollowOrder::Accepted { .. } => true,
         FollowOrder::Failed { at, maybe_done } => maybe_done && seen.as_ref().is_none_or(|(_, read_at)| *read_at <= at),
-        FollowOrder::None | FollowOrder::Accepted { .. } | FollowOrder::Refused => false,
+        FollowOrder::None | FollowOrder::Refused => false,
     };
     match behind_bridge(builder, address) {
         _ if is_leaving => {}

@@ -362,7 +362,7 @@ impl PlannedWatch {
         busy: &mut BusyHosts,
         row: &mut MembersRow,
     ) {
-        if fleet.now.since(self.since) < PROXIES_KNOWN_MS {
+        if !self.knows_proxies(fleet.now) {
             // A new leader does not know yet which copies are on their way.
             return;
         }
@@ -429,7 +429,7 @@ impl PlannedWatch {
         if let Some((proxy, _)) = proxies.iter().find(|(_, follows)| !**follows) {
             return row.waits.push(format!("proxy {proxy} {LAGS}"));
         }
-        if fleet.now.since(self.since) < PROXIES_KNOWN_MS {
+        if !self.knows_proxies(fleet.now) {
             return;
         }
         // INFO comes every ten seconds while all is well, and an instance that has just ended is not judged down yet.

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::core::failover_planner::testing::scene;
+use crate::core::model::Group;
 use crate::core::model::testing::{ADDRESSES, facts, group, member, seen_up};
 use crate::core::model::{LinkState, OldCopy, Sighting, Verdict};
 
