@@ -9,5 +9,5 @@ fn main() -> ExitCode {
         report(panic);
         std::process::abort();
     }));
-    cfgserver::cli::run(std::env::args_os(), std::env::vars_os())
+    cfgserver_cli::run(std::env::args_os(), std::env::vars_os())
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use cfgserver::core::model::{Address, GroupName, Timestamp};
-use cfgserver::core::pools::{PoolConfig, PoolName, PoolServer, ServerName, Topology};
-use cfgserver::core::ring::Rules;
-use cfgserver::core::state::{Command, Entry, FleetChange, NewGroup, PoolChange, State, apply};
+use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::ring::Rules;
+use cfgserver_model::{Address, GroupName, Timestamp};
+use cfgserver_state::{Command, Entry, FleetChange, NewGroup, PoolChange, State, apply};
 
 /// Builds the document of a pool `times` times; returns the microseconds of one.
 pub(crate) fn build(servers: u16, times: u32) -> u128 {
@@ -36,7 +36,7 @@ pub(crate) fn build(servers: u16, times: u32) -> u128 {
     let pool = state.pool("large").expect("it was made");
     let started = Instant::now();
     for _ in 0..times {
-        let topology = Topology::new(&state, pool);
+        let topology = state.topology(pool);
         let document = serde_json::to_vec(&topology).expect("plain data");
         assert!(std::hint::black_box(document).len() > usize::from(servers));
     }

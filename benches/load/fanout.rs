@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use cfgserver::core::resp::encode_request;
+use cfgserver_model::resp::encode_request;
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use cfgserver::core::resp::{AnswerDecoder, AnswerLimits, Reply};
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use serde_json::{Value, json};

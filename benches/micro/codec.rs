@@ -3,8 +3,8 @@
 use std::hint::black_box;
 
 use bytes::BytesMut;
-use cfgserver::core::detection::parse_info;
-use cfgserver::core::resp::{AnswerDecoder, AnswerLimits, Decoder, Limits, Protocol, Reply, encode, encode_request};
+use cfgserver_failover::detection::parse_info;
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Decoder, Limits, Protocol, Reply, encode, encode_request};
 use criterion::{BatchSize, Criterion, Throughput};
 
 use crate::fleet::info_of_replica;

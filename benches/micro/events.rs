@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cfgserver::core::api::NodeStatus;
-use cfgserver::core::model::{Event, EventKind};
-use cfgserver::node::board::Board;
-use cfgserver::node::events::Hub;
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::{Event, EventKind};
+use cfgserver_node::board::Board;
+use cfgserver_node::events::Hub;
 use criterion::{Criterion, Throughput};
 
 pub(crate) fn benches(criterion: &mut Criterion) {

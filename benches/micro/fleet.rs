@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use cfgserver::core::detection::{Tally, parse_info};
-use cfgserver::core::failover_planner::{Action, Memory, Scene, plan};
-use cfgserver::core::model::{
+use cfgserver_api::view::{Clients, Knowledge};
+use cfgserver_failover::detection::{Tally, parse_info};
+use cfgserver_failover::planner::{Action, Memory, Scene, plan};
+use cfgserver_model::{
     Address, Group, GroupId, GroupName, Instant, LinkState, MyId, Node, NodeId, Sighting, Sightings, Times, Timestamp,
     Verdict,
 };
-use cfgserver::core::state::{Command, Entry, State, apply};
-use cfgserver::core::view::{Clients, Knowledge};
+use cfgserver_state::{Command, Entry, State, apply};
 
 /// Monotonic time of all benchmarks.
 pub(crate) const NOW: Instant = Instant(1_000_000);

@@ -4,12 +4,12 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use cfgserver::core::api::NodeStatus;
-use cfgserver::core::commands::{Effect, Session, dispatch};
-use cfgserver::core::model::{Instant, Times};
-use cfgserver::core::resp::{Protocol, Request, encode, split_line};
-use cfgserver::core::runtime_settings::RuntimeSettings;
-use cfgserver::core::view::{ListenerMode, NoFiles, Stats, View};
+use cfgserver_api::commands::{Effect, Session, dispatch};
+use cfgserver_api::view::{ListenerMode, NoFiles, Stats, View};
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::resp::{Protocol, Request, encode, split_line};
+use cfgserver_model::runtime_settings::RuntimeSettings;
+use cfgserver_model::{Instant, Times};
 use criterion::Criterion;
 
 use crate::fleet::{Fleet, NOW, WALL};

@@ -2,10 +2,10 @@
 
 use std::hint::black_box;
 
-use cfgserver::core::detection::Tally;
-use cfgserver::core::failover_planner::{Memory, Scene, plan};
-use cfgserver::core::model::Times;
-use cfgserver::core::state::{State, apply};
+use cfgserver_failover::detection::Tally;
+use cfgserver_failover::planner::{Memory, Scene, plan};
+use cfgserver_model::Times;
+use cfgserver_state::{State, apply};
 use criterion::{BatchSize, Criterion, Throughput};
 
 use crate::fleet::{Fleet, NOW, WALL, monitor};

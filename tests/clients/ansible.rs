@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use cfgserver_test_support::{Lab, Node, Redis, cfgserver, shown};
+
 use crate::installed::Installed;
-use crate::world::{Lab, Node, Redis, cfgserver, shown};
 
 /// The playbooks of `docs/ansible.md`, in the order of the page.
 fn playbooks() -> Vec<String> {

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::world::certificates::Authority;
-use crate::world::{Cluster, Lab};
+use cfgserver_test_support::certificates::Authority;
+use cfgserver_test_support::{Cluster, Lab};
 
 /// User and password of the clients.
 pub(crate) const APPLICATION: [&str; 2] = ["app", "password-of-applications"];

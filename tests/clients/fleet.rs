@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use cfgserver_test_support::{Cluster, Group, Lab, Node, Redis, SOON, Value, cluster, wait_for, wait_until};
+
 use crate::door::Door;
 use crate::haproxy::HaProxy;
 use crate::installed::Installed;
 use crate::program::{FOLLOW, Program, Traffic};
-use crate::world::{Cluster, Group, Lab, Node, Redis, SOON, Value, cluster, wait_for, wait_until};
 
 /// `down-after-milliseconds` of all groups.
 const DOWN_AFTER_MS: u64 = 1_000;

@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
+use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_until};
+
 use crate::door::{APPLICATION, Door};
-use crate::world::{Client, SOON};
-use crate::world::{Lab, Process, has_program, wait_until};
 
 /// A HAProxy with a port for the primary and one for the replicas.
 pub(crate) struct HaProxy {

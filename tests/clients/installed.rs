@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::world::{Folders, has_program};
+use cfgserver_test_support::{Folders, has_program};
 
 /// The clients that `scripts/lib/clients` has installed.
 pub(crate) struct Installed(Folders);

@@ -16,6 +16,3 @@ mod redis_cli;
 mod scenario;
 mod sentinel;
 mod sentinel_parity;
-#[path = "../it/world/mod.rs"]
-#[allow(dead_code, unused_imports, reason = "shared with the integration tests")]
-mod world;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::world::now;
+use cfgserver_test_support::now;
 
 /// Time limit for a client to follow a failover on a busy machine.
 pub(crate) const FOLLOW: Duration = Duration::from_secs(60);

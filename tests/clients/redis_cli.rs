@@ -3,9 +3,10 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use cfgserver_test_support::{Lab, Node, has_program};
+
 use crate::installed::program;
 use crate::sentinel::Sentinel;
-use crate::world::{Lab, Node, has_program};
 
 /// Lines whose hints are the same from a Sentinel and from us.
 const LINES: &[&str] = &[

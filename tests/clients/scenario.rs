@@ -1,9 +1,10 @@
 //! The failovers that all clients must follow.
 
+use cfgserver_test_support::certificates::Authority;
+use cfgserver_test_support::{Lab, is_long_run};
+
 use crate::door::{Door, NodeCertificates};
 use crate::fleet::Fleet;
-use crate::world::certificates::Authority;
-use crate::world::{Lab, is_long_run};
 
 const CLIENTS: &[&str] = &[
     "redis-py",

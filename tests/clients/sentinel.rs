@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::world::{Client, Lab, Process, SOON, wait_until};
+use cfgserver_test_support::{Client, Lab, Process, SOON, wait_until};
 
 /// A Sentinel (redis-server in that role) that ends when this is dropped.
 pub(crate) struct Sentinel {

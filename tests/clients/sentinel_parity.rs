@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cfgserver_test_support::{Client, Cluster, Group, Lab, Subscriber, Value, cluster, wait_until};
+
 use crate::program::FOLLOW;
 use crate::sentinel::Sentinel;
-use crate::world::{Client, Cluster, Group, Lab, Subscriber, Value, cluster, wait_until};
 
 const NAME: &str = "mymaster";
 /// Lookups that return instances, and the flags of healthy ones.

@@ -4,10 +4,9 @@
 #![no_main]
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod targets;
-
 use std::sync::OnceLock;
 
+use cfgserver_fuzz_targets as targets;
 use libfuzzer_sys::fuzz_target;
 
 static TARGET: OnceLock<targets::Target> = OnceLock::new();

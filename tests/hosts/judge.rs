@@ -5,17 +5,18 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::client::Client;
+use cfgserver_test_support::checkers::reach::ReachedBy;
+use cfgserver_test_support::checkers::two_primaries::{Overlap, both, excess_ms};
+use cfgserver_test_support::checkers::writes::{Loss, Outcome, Write, failures, longest_gap_ms, missing};
+use cfgserver_test_support::client::Client;
+
 use crate::moment::ms;
 use crate::operator::Tally;
-use crate::reach::ReachedBy;
 use crate::report::{FaultReport, GroupReport};
 use crate::scene::Scene;
-use crate::two_primaries::{Overlap, both, excess_ms};
 use crate::watch::{GroupWatch, Watch};
 use crate::well;
 use crate::writer::numbers_held;
-use crate::writes::{Loss, Outcome, Write, failures, longest_gap_ms, missing};
 
 /// How exactly the runner sees when two accepted writes at once.
 const RESOLUTION_MS: u64 = 100;

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use crate::judge::take_tally;
 use crate::moment::{last, ms, within};
-use crate::moves;
 use crate::operator::Tally;
 use crate::report::KillsReport;
 use crate::scene::Scene;
 use crate::watch::Watch;
-use crate::well;
+use crate::{moves, well};
 
 /// Operators are at work when the next kill comes: so many writes of theirs were acknowledged since the last.
 const WRITES: u64 = 10;

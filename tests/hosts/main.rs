@@ -7,16 +7,6 @@
 //! which operators work (`operate`), and `guides` types pages of the manual.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-#[path = "../it/world/certificates.rs"]
-mod certificates;
-#[path = "../sim/chance.rs"]
-#[allow(dead_code, reason = "shared with the simulator")]
-mod chance;
-#[path = "../it/world/client.rs"]
-#[allow(dead_code, reason = "shared with the integration tests")]
-mod client;
-#[path = "../it/world/contents.rs"]
-mod contents;
 mod crew;
 mod disk;
 mod enclosure;
@@ -33,34 +23,21 @@ mod operate;
 mod operator;
 mod options;
 mod prober;
-#[path = "../it/world/process.rs"]
-#[allow(dead_code, reason = "shared with the integration tests")]
-mod process;
-mod reach;
 mod redis;
 mod regions;
-mod register;
 mod report;
 mod run;
 mod scene;
 mod service;
 mod subscriber;
 mod trials;
-mod two_primaries;
 mod view;
 mod wall_clock;
 mod watch;
 mod well;
 mod writer;
-mod writes;
 
 use std::process::ExitCode;
-use std::time::Duration;
-
-use moment::{now, wait_for};
-
-/// Long enough for whatever should happen at once.
-const SOON: Duration = Duration::from_secs(10);
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::client::Value;
+use cfgserver_test_support::client::Value;
+
 use crate::moment::within;
 use crate::redis::PORT;
 use crate::scene::Scene;

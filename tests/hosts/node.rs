@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use crate::client::{Client, Value};
+use cfgserver_test_support::client::{Client, Value};
+
 use crate::disk::Disk;
 use crate::enclosure::{BINARY, FOLDER, run};
 use crate::moment::wait_for;

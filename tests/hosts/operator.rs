@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use cfgserver_test_support::chance::Chance;
+use cfgserver_test_support::checkers::register::{Held, Lost, Register, Verdict};
+use cfgserver_test_support::client::{Client, Value};
 use serde::Serialize;
 
-use crate::chance::Chance;
-use crate::client::{Client, Value};
 use crate::crew::Stop;
 use crate::moment::{last, ms};
-use crate::register::{Held, Lost, Register, Verdict};
 
 const PACE_MS: u64 = 20;
 /// Longer than a node takes for a write that it forwards.

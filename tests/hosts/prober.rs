@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::client::Client;
+use cfgserver_test_support::checkers::two_primaries::{Span, extend};
+use cfgserver_test_support::client::Client;
+
 use crate::crew::Stop;
 use crate::moment::{last, ms};
-use crate::two_primaries::{Span, extend};
 
 const PACE_MS: u64 = 25;
 /// A hanging instance answers what waits when it goes on: the answer must not be missed.

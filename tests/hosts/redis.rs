@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::client::{Client, Value};
+use cfgserver_test_support::client::{Client, Value};
+
 use crate::enclosure::FOLDER;
 use crate::moment::wait_for;
 use crate::network::Host;

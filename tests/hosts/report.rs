@@ -6,12 +6,12 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use cfgserver_test_support::checkers::register::Lost;
+use cfgserver_test_support::checkers::two_primaries::Overlap;
+use cfgserver_test_support::checkers::writes::{Failure, Loss};
 use serde::Serialize;
 
 use crate::operator::Tally;
-use crate::register::Lost;
-use crate::two_primaries::Overlap;
-use crate::writes::{Failure, Loss};
 
 /// A group during one fault.
 #[derive(Debug, Serialize)]

@@ -4,19 +4,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use crate::enclosure;
 use crate::faults::{self, Fault};
 use crate::judge::{Judge, names};
-use crate::kills;
 use crate::moment::{last, ms};
-use crate::moves;
 use crate::options::Options;
 use crate::redis::{Group, Redis};
-use crate::regions;
 use crate::report::{FaultReport, Report};
 use crate::scene::Scene;
 use crate::watch::Watch;
-use crate::well;
+use crate::{enclosure, kills, moves, regions, well};
 
 const GROUPS: u8 = 3;
 /// A fault strikes so long after all groups began to move: while they copy, switch, or have just moved.
@@ -233,7 +229,7 @@ struct Sequence {
     kinds: Vec<Fault>,
     /// Kinds in drawn order: each comes once before any comes again.
     bag: Vec<Fault>,
-    chance: crate::chance::Chance,
+    chance: cfgserver_test_support::chance::Chance,
     until_ms: u64,
 }
 
@@ -247,7 +243,7 @@ impl Sequence {
             named: named.into_iter(),
             kinds: possible.to_vec(),
             bag: Vec::new(),
-            chance: crate::chance::Chance::new(options.seed.rotate_left(32)),
+            chance: cfgserver_test_support::chance::Chance::new(options.seed.rotate_left(32)),
             until_ms: options.minutes * 60_000,
         }
     }

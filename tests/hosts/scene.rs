@@ -7,14 +7,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::chance::Chance;
+use cfgserver_test_support::chance::Chance;
+use cfgserver_test_support::checkers::reach::Reach;
+
 use crate::enclosure::FOLDER;
 use crate::keeper::Keeper;
 use crate::moment::{ms, wait_for};
 use crate::moves::{self, LOGIN};
 use crate::network::{self, Host};
 use crate::node::{Node, PORT as NODE_PORT};
-use crate::reach::Reach;
 use crate::redis::{Group, PORT as REDIS_PORT};
 use crate::regions;
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::process::Process;
+use cfgserver_test_support::process::Process;
 
 /// How long a server may take to save its data when it is stopped.
 const STOPPED: Duration = Duration::from_secs(60);

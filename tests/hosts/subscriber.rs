@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::client::{Client, Value};
+use cfgserver_test_support::client::{Client, Value};
+
 use crate::crew::Stop;
 use crate::moment::{last, ms};
 use crate::writer::{Told, primary_of};

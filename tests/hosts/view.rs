@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::client::Value;
+use cfgserver_test_support::client::Value;
+
 use crate::node::Node;
 
 /// Everything that must be the same on each node, and what must be so for all to be well.

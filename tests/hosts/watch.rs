@@ -2,7 +2,8 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use crate::chance::Chance;
+use cfgserver_test_support::chance::Chance;
+
 use crate::crew::{Crew, Pulse};
 use crate::operator::{Desk, Operator};
 use crate::prober::{Accepted, Prober};

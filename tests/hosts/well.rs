@@ -3,11 +3,12 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::register::Lost;
+
 use crate::moment::{ms, within};
 use crate::moves;
 use crate::operator::Ledger;
 use crate::redis::Redis;
-use crate::register::Lost;
 use crate::scene::Scene;
 use crate::view::View;
 use crate::watch::Watch;

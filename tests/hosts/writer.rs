@@ -5,10 +5,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::client::{Client, Value};
+use cfgserver_test_support::checkers::writes::{Outcome, Write};
+use cfgserver_test_support::client::{Client, Value};
+
 use crate::crew::Stop;
 use crate::moment::{last, ms};
-use crate::writes::{Outcome, Write};
 
 /// Between two writes, and between two attempts to find a primary.
 const PACE_MS: u64 = 10;

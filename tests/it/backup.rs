@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use crate::world::{Cluster, FAILOVER, Lab, Node, NodeOptions, SOON, cfgserver, shown, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, NodeOptions, SOON, cfgserver, shown, wait_until};
 
 fn monitor(node: &Node, name: &str, port: &str) {
     let answer = node.call(&[

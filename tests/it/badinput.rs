@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::world::{Client, Group, Lab, Node, NodeOptions, SOON, Value, wait_until};
+use cfgserver_test_support::{Client, Group, Lab, Node, NodeOptions, SOON, Value, wait_until};
 
 /// What must not move: the groups with their settings, and the nodes.
 fn facts(node: &Node) -> String {

@@ -5,15 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver::core::api::NodeStatus;
-use cfgserver::core::commands::{Effect, Session, dispatch};
-use cfgserver::core::model::{
-    Address, GroupId, GroupName, Instant, Member, RunId, Sighting, Sightings, Times, Timestamp,
-};
-use cfgserver::core::resp::{Reply, Request};
-use cfgserver::core::sentinel::{Published, publish};
-use cfgserver::core::state::{Command, Entry, Outcome, State, SwitchProof, apply, differences};
-use cfgserver::core::view::{Clients, Knowledge, ListenerMode, NoFiles, Stats, View};
+use cfgserver_api::commands::{Effect, Session, dispatch};
+use cfgserver_api::view::{Clients, Knowledge, ListenerMode, NoFiles, Stats, View};
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::resp::{Reply, Request};
+use cfgserver_model::{Address, GroupId, GroupName, Instant, Member, RunId, Sighting, Sightings, Times, Timestamp};
+use cfgserver_state::sentinel::{Published, publish};
+use cfgserver_state::{Command, Entry, Outcome, State, SwitchProof, apply, differences};
 use proptest::prelude::*;
 
 const GROUPS: usize = 3;

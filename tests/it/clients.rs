@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use crate::world::{Cluster, Lab, SOON, Value};
+use cfgserver_test_support::{Cluster, Lab, SOON, Value};
 
 fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;

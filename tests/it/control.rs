@@ -9,12 +9,11 @@ mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::failover_planner::FailoverOptions;
-use cfgserver::core::fleet::{Fleet, FleetGroup, FleetRequest};
-use cfgserver::core::model::{EventKind, GroupName, NodeId, OwnSettings, Setting};
-use cfgserver::core::state::{Command, Outcome};
-
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_leader::fleet::{Fleet, FleetGroup, FleetRequest};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::{EventKind, GroupName, NodeId, OwnSettings, Setting};
+use cfgserver_state::{Command, Outcome};
 use fakes::{TestedLeader, address};
 
 fn name(text: &str) -> GroupName {
@@ -269,13 +268,13 @@ async fn votes_of_another_term_do_not_count() {
     world.follow(2);
     assert_eq!(
         world.desk().votes(1, whole),
-        cfgserver::core::detection::VoteAck::NotLeader
+        cfgserver_failover::detection::VoteAck::NotLeader
     );
     world.lead(5);
     let refresh = world.report(false);
     assert_eq!(
         world.desk().votes(1, refresh),
-        cfgserver::core::detection::VoteAck::WantWhole
+        cfgserver_failover::detection::VoteAck::WantWhole
     );
 }
 
@@ -291,8 +290,7 @@ async fn groups_fail_over_at_the_same_time() {
     world.lead(1);
     world
         .until("all replicas are in sync on record", |state| {
-            let synced =
-                |group: &cfgserver::core::model::Group| group.replicas().filter(|(_, member)| member.synced).count();
+            let synced = |group: &cfgserver_model::Group| group.replicas().filter(|(_, member)| member.synced).count();
             state.groups().all(|group| synced(group) == 1)
         })
         .await;

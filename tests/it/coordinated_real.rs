@@ -8,12 +8,10 @@ mod writer;
 
 use std::time::Duration;
 
-use cfgserver::testing::fail_points::FailPoint;
-
-use crate::world::{
+use cfgserver_io::testing::fail_points::FailPoint;
+use cfgserver_test_support::{
     Client, Cluster, FAILOVER, Group, Lab, SOON, Subscriber, Value, holds_for, now, number_from_environment, wait_until,
 };
-
 use writer::{PIPELINE, Writer, lost};
 
 const DOWN_AFTER_MS: u64 = 3_000;

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cfgserver::core::api::{NodeStatus, Write};
-use cfgserver::core::commands::{Changes, Effect, Local, Session, dispatch};
-use cfgserver::core::joined::JoinedAction;
-use cfgserver::core::model::{Address, GroupId, Instant, Sighting, Sightings, Times, Timestamp};
-use cfgserver::core::planned_work::PlannedRequest;
-use cfgserver::core::proxies::ProxyRequest;
-use cfgserver::core::resp::{Reply, Request, split_line};
-use cfgserver::core::state::{Entry, Outcome, State, apply};
-use cfgserver::core::view::{Clients, Knowledge, ListenerMode, NoFiles, Stats, View};
+use cfgserver_api::commands::{Changes, Effect, Local, Session, dispatch};
+use cfgserver_api::view::{Clients, Knowledge, ListenerMode, NoFiles, Stats, View};
+use cfgserver_leader::messages::{NodeStatus, Write};
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_model::resp::{Reply, Request, split_line};
+use cfgserver_model::{Address, GroupId, Instant, Sighting, Sightings, Times, Timestamp};
+use cfgserver_relay::JoinedAction;
+use cfgserver_state::proxies::ProxyRequest;
+use cfgserver_state::testing::set;
+use cfgserver_state::{Entry, Outcome, State, apply};
 
-use crate::machine::users::set;
 use crate::transcripts::{requests, row_of};
 
 const FAR: &str = "10.0.0.9:1000";

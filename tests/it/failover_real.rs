@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use cfgserver::testing::fail_points::FailPoint;
-
-use crate::world::{
+use cfgserver_io::testing::fail_points::FailPoint;
+use cfgserver_test_support::{
     Client, Cluster, FAILOVER, Group, Lab, SOON, Subscriber, bench_limit, holds_for, is_long_run, now, wait_for,
     wait_until,
 };

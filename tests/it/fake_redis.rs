@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::BytesMut;
-use cfgserver::core::model::Address;
-use cfgserver::core::resp::{Decoder, Limits};
-use cfgserver::platform::net::{self, Stream};
-use cfgserver::platform::tasks::Tasks;
+use cfgserver_io::net::{self, Stream};
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::Address;
+use cfgserver_model::resp::{Decoder, Limits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// What to do about a request.

@@ -1,6 +1,6 @@
 //! The fixtures keep their own promises.
 
-use crate::world::{Group, Lab, Redis, Subscriber};
+use cfgserver_test_support::{Group, Lab, Redis, Subscriber};
 
 #[test]
 fn worlds_do_not_share_ports() {
@@ -38,7 +38,7 @@ fn an_instance_restarted_empty_is_empty() {
 fn a_frozen_instance_does_not_answer_until_it_is_thawed() {
     let Some(world) = Lab::open() else { return };
     let mut redis = Redis::start(&world, &[]);
-    let mut client = crate::world::Client::connect(redis.port).unwrap();
+    let mut client = cfgserver_test_support::Client::connect(redis.port).unwrap();
     redis.freeze();
     client.patience(std::time::Duration::from_millis(100));
     assert!(client.try_call(&["PING"]).is_err());
@@ -52,7 +52,7 @@ fn a_subscriber_hears_what_is_published_after_it_subscribed() {
     let redis = Redis::start(&world, &[]);
     let subscriber = Subscriber::everything(redis.port);
     redis.call(&["PUBLISH", "+switch-master", "alpha 127.0.0.1 1 127.0.0.1 2"]);
-    let heard = subscriber.wait("+switch-master", "alpha ", crate::world::SOON);
+    let heard = subscriber.wait("+switch-master", "alpha ", cfgserver_test_support::SOON);
     assert_eq!(heard.payload, "alpha 127.0.0.1 1 127.0.0.1 2");
     assert_eq!(subscriber.channels_about("alpha"), ["+switch-master"]);
 }

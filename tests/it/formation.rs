@@ -4,8 +4,10 @@
 use std::fs;
 use std::time::Duration;
 
-use crate::world::cluster::set;
-use crate::world::{Cluster, Lab, Node, NodeOptions, SOON, Value, bench_limit, cfgserver, holds_for, wait_until};
+use cfgserver_test_support::cluster::set;
+use cfgserver_test_support::{
+    Cluster, Lab, Node, NodeOptions, SOON, Value, bench_limit, cfgserver, holds_for, wait_until,
+};
 
 /// The row of a node in `CFG NODES`; `None` when it is not listed.
 fn row(node: &Node, id: u64) -> Option<Value> {

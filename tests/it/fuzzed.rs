@@ -1,14 +1,10 @@
 //! The fuzz targets in every run of the tests: the corpus that libFuzzer gathered, and random bytes.
 
-#[path = "../fuzz/targets/mod.rs"]
-mod targets;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cfgserver_fuzz_targets::{OPEN, Target};
 use proptest::prelude::*;
-
-use targets::{OPEN, Target};
 
 /// All corpora together: they are read in every run, and kept in the repository.
 const CORPUS_BYTES_MAX: u64 = 256 << 10;
@@ -160,7 +156,7 @@ proptest! {
 
     #[test]
     fn any_log_leaves_a_state_that_is_what_its_records_say(choices in prop::collection::vec(any::<u8>(), 0..1_500)) {
-        crate::world::run_in_background();
+        cfgserver_test_support::run_in_background();
         holds("state-machine", &choices);
     }
 }

@@ -1,6 +1,6 @@
 //! `cfgserver history` on real nodes: every node has the same one, with the author of each change.
 
-use crate::world::{Cluster, Lab, Node, SOON, Value, cfgserver, shown, wait_for, wait_until};
+use cfgserver_test_support::{Cluster, Lab, Node, SOON, Value, cfgserver, shown, wait_for, wait_until};
 
 /// The lines that a node replies; `None` before the cluster has a history.
 fn lines(node: &Node) -> Option<Vec<String>> {

@@ -1,7 +1,7 @@
 //! Host names with real nodes and real Redis. `localhost` is the only name that every machine has, so here names never
 //! move; where they do, `control` and the scenarios show it.
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, Redis, SOON, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, SOON, wait_until};
 
 const DOWN_AFTER_MS: &str = "1000";
 

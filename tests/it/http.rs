@@ -4,9 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
+use cfgserver_test_support::{Lab, Node, NodeOptions, Process, SOON, cfgserver, has_program, wait_for, wait_until};
 use serde_json::Value as Json;
-
-use crate::world::{Lab, Node, NodeOptions, Process, SOON, cfgserver, has_program, wait_for, wait_until};
 
 /// Connections that the node serves at the same time.
 const CONNECTIONS_MAX: usize = 128;

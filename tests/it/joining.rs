@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Redis, wait_until};
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, wait_until};
 
 #[test]
 fn an_instance_joins_with_the_password_and_the_users_of_its_group_and_its_own_settings() {

@@ -5,9 +5,10 @@ mod primary;
 
 use std::path::{Path, PathBuf};
 
+use cfgserver_test_support::certificates::Authority;
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, Process, Redis, SOON, cfgserver, shown, wait_until};
+
 use crate::status::real::{EAST, WEST, start};
-use crate::world::certificates::Authority;
-use crate::world::{Cluster, FAILOVER, Lab, Node, Process, Redis, SOON, cfgserver, shown, wait_until};
 
 /// The smallest backlog of Redis: what was written earlier is forgotten.
 const BACKLOG: &str = "repl-backlog-size 16kb";
@@ -177,12 +178,12 @@ macro_rules! with_releases {
 }
 
 with_releases! {
-    redis_6: crate::world::release("6.2"),
+    redis_6: cfgserver_test_support::release("6.2"),
     redis_7: Some("redis-server".into()),
-    redis_8: crate::world::release("8"),
+    redis_8: cfgserver_test_support::release("8"),
     #[ignore = "scripts/test --all"]
-    valkey_8: crate::world::release("valkey-8"),
-    valkey_9: crate::world::release("valkey-9"),
+    valkey_8: cfgserver_test_support::release("valkey-8"),
+    valkey_9: cfgserver_test_support::release("valkey-9"),
 }
 
 fn goes_on_where_it_was(server: Option<PathBuf>) {

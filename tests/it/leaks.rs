@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use cfgserver_test_support::{Client, Cluster, Group, Lab, SOON, cfgserver, wait_until};
+
 use crate::agent::Agent;
-use crate::world::{Client, Cluster, Group, Lab, SOON, cfgserver, wait_until};
 
 /// Each password of this test begins so.
 const MARK: &str = "hush-";

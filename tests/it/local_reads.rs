@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use cfgserver_test_support::{FAILOVER, Lab, Node, Redis, SOON, wait_until};
+
 use crate::agent::Agent;
 use crate::status::real::{EAST, WEST, pair, start};
-use crate::world::{FAILOVER, Lab, Node, Redis, SOON, wait_until};
 
 /// Where the clients of these tests connect from.
 const CLIENTS: &str = "127.0.0.1";
@@ -47,7 +48,7 @@ impl Shard {
 /// The ports that `SENTINEL REPLICAS` lists.
 fn listed(node: &Node, command: &str) -> BTreeSet<u16> {
     let reply = node.call(&["SENTINEL", command, "sigma-server1"]);
-    let port = |replica: &crate::world::Value| replica.field("port")?.parse().ok();
+    let port = |replica: &cfgserver_test_support::Value| replica.field("port")?.parse().ok();
     reply.items().iter().filter_map(port).collect()
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, SOON, holds_for, wait_until};
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, SOON, holds_for, wait_until};
 
 const RIGHT: &str = "swordfish-right";
 const WRONG: &str = "swordfish-wrong";

@@ -3,7 +3,7 @@
 //!
 //! The reader is tested on literal statements: one that finds nothing holds nothing.
 
-use crate::layers::{read_all, without_literals};
+use crate::sources::{read_all, without_literals};
 
 /// The keys that a line has anyway.
 const OF_LINES: &[&str] = &[

@@ -2,9 +2,10 @@
 
 use std::process::Output;
 
+use cfgserver_test_support::certificates::Authority;
+use cfgserver_test_support::{Client, Cluster, Lab, Node, NodeOptions, SOON, cfgserver, wait_until};
+
 use crate::agent::Agent;
-use crate::world::certificates::Authority;
-use crate::world::{Client, Cluster, Lab, Node, NodeOptions, SOON, cfgserver, wait_until};
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()

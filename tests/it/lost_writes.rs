@@ -4,11 +4,11 @@
 use std::process::Output;
 use std::time::Duration;
 
-use cfgserver::core::model::{Fork, Timestamp};
-use cfgserver::redis::{Leaver, Link, OwnWritesError, read_own_writes, request};
+use cfgserver_model::{Fork, Timestamp};
+use cfgserver_redis::{Leaver, Link, OwnWritesError, read_own_writes, request};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, cfgserver, shown, wait_until};
 
 use crate::servers::{SOON, Server, redis_is_missing};
-use crate::world::{Cluster, FAILOVER, Group, Lab, Redis, cfgserver, shown, wait_until};
 
 const DOWN_AFTER_MS: u64 = 1_000;
 const BACKLOG: &str = "repl-backlog-size 8mb";

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, bench_limit, holds_for, wait_until};
+use cfgserver_test_support::{
+    Client, Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, bench_limit, holds_for, wait_until,
+};
 
 const DOWN_AFTER_MS: u64 = 500;
 /// Long enough for whatever must not happen.
@@ -153,7 +155,7 @@ fn off_leaves_failover_to_operators_and_repairs_nobody() {
     group.at(old).restart();
     wait_until("the nodes see it as a master", FAILOVER, || {
         let listed = cluster.nodes[0].call(&["SENTINEL", "REPLICAS", "alpha"]);
-        let is_it = |one: &&crate::world::Value| one.field("port") == Some(old.to_string().as_str());
+        let is_it = |one: &&cfgserver_test_support::Value| one.field("port") == Some(old.to_string().as_str());
         listed
             .items()
             .iter()

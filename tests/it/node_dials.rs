@@ -1,7 +1,7 @@
 //! What operators turn on a running node: SHUTDOWN, CONFIG, DEBUG, SIMULATE-FAILURE, against real processes.
 //! Ports 11 and 12 of loopback stand for instances that do not exist: nobody listens there.
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, Node, SOON, Value, wait_for, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Node, SOON, Value, wait_for, wait_until};
 
 /// What a process that simulates a failure ends with.
 const SIMULATED_STATUS: i32 = 99;

@@ -1,9 +1,10 @@
 //! A cluster of three with one node down answers all that is asked of a Sentinel: the transcripts that hold for one, over
 //! TCP, at each of the two nodes that are left.
 
+use cfgserver_test_support::{Cluster, Lab, Node, SOON, wait_until};
+
 use crate::real_sentinel::Connection;
 use crate::transcripts::{Step, files, read};
-use crate::world::{Cluster, Lab, Node, SOON, wait_until};
 
 #[test]
 fn a_cluster_of_three_with_one_node_down_answers_every_shared_transcript() {

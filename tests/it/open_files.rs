@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::world::{Cluster, Group, Lab, Node, NodeOptions, SOON, Value, holds_for, wait_until};
+use cfgserver_test_support::{Cluster, Group, Lab, Node, NodeOptions, SOON, Value, holds_for, wait_until};
 
 const REFUSED: &str = "ERR max number of clients reached";
 

@@ -1,8 +1,8 @@
 //! What operators and automation do to a running cluster.
 //! Ports 11 and 12 of loopback stand for instances that do not exist: nobody listens there.
 
-use crate::world::cluster::set;
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, Value, wait_until};
+use cfgserver_test_support::cluster::set;
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, Value, wait_until};
 
 fn monitor(node: &Node, name: &str, port: u16, quorum: &str) -> Value {
     node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", &port.to_string(), quorum])
@@ -178,7 +178,7 @@ fn a_new_replica_is_found_and_listed_by_every_node() {
     let mut group = Group::start(&world, "alpha", 1);
     cluster.monitor(&group, 1_000);
     let follow = format!("replicaof 127.0.0.1 {}", group.members[0].port);
-    let new = crate::world::Redis::start(&world, &[&follow]);
+    let new = cfgserver_test_support::Redis::start(&world, &[&follow]);
     group.members.push(new);
     // Replicas are read from the primary's INFO, which is asked every ten seconds.
     wait_until("every node lists it", FAILOVER, || {

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
+use cfgserver_test_support::{Client, Lab, SOON, Value, cfgserver, shown, wait_until};
+
 use crate::agent::Agent;
-use crate::world::{Client, Lab, SOON, Value, cfgserver, shown, wait_until};
 
 const PASSWORD: &str = "hush-hush";
 

@@ -5,9 +5,9 @@ mod figures;
 mod map;
 
 use browser::Browser;
+use cfgserver_test_support::{Cluster, Lab, SOON, wait_until};
 
 use crate::status::real::{EAST, WEST, pair};
-use crate::world::{Cluster, Lab, SOON, wait_until};
 
 /// The name of a group, with all that could be taken for markup or for a part of an address.
 const HOSTILE: &str = "<img/src=x/onerror=\"document.title='x'\">&lt;%2f%#?a=b";

@@ -6,15 +6,15 @@ mod world;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver::core::detection::{Judgement, VoteAck};
-use cfgserver::core::model::{EventKind, InstanceRef, LinkState, Role, RunId, Setting, Sighting, Verdict};
-use cfgserver::core::state::{Command, MemberFacts};
-use cfgserver::redis::Answer;
+use cfgserver_failover::detection::{Judgement, VoteAck};
+use cfgserver_model::{EventKind, InstanceRef, LinkState, Role, RunId, Setting, Sighting, Verdict};
+use cfgserver_redis::Answer;
+use cfgserver_state::{Command, MemberFacts};
+use cfgserver_test_support::bench_limit;
+use world::ProbedGroup;
 
 use crate::fake_redis::{Deed, FakeRedis, healthy, info};
 use crate::servers::{SOON, Server, redis_is_missing};
-use crate::world::bench_limit;
-use world::ProbedGroup;
 
 /// Generous room for a busy machine, beyond a limit that is kept to the millisecond on an idle one.
 const SLACK: Duration = Duration::from_millis(700);

@@ -1,6 +1,6 @@
 //! `--protect-new-cluster yes`, which the packages set: new clusters are protected, and others stay as they are.
 
-use crate::world::{Lab, Node, NodeOptions, SOON, wait_until};
+use cfgserver_test_support::{Lab, Node, NodeOptions, SOON, wait_until};
 
 const PROTECT: [&str; 2] = ["--protect-new-cluster", "yes"];
 

@@ -4,9 +4,8 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::process::Command;
 
+use cfgserver_test_support::{Client, Cluster, Lab, Node, NodeOptions, SOON, Value, cfgserver, wait_until};
 use socket2::{Domain, Socket, Type};
-
-use crate::world::{Client, Cluster, Lab, Node, NodeOptions, SOON, Value, cfgserver, wait_until};
 
 const CONFIRMED: [&str; 3] = ["psubscribe", "+switch-master", "1"];
 

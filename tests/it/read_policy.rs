@@ -1,6 +1,6 @@
 //! What a node answers while no majority is known: what it has applied, or that it is loading, as the operator chose.
 
-use crate::world::{Cluster, Lab, SOON, wait_until};
+use cfgserver_test_support::{Cluster, Lab, SOON, wait_until};
 
 const LOOKUP: &[&str] = &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", "alpha"];
 /// Far beyond the lease of 550 ms.

@@ -7,10 +7,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::transcripts::{Step, escape, files, matches, read};
-use crate::world::{cfgserver, shown};
 use bytes::BytesMut;
-use cfgserver::core::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_test_support::{cfgserver, shown};
+
+use crate::transcripts::{Step, escape, files, matches, read};
 
 /// How long one read waits, and how often it is tried before an answer is missing.
 const READ_PATIENCE: (Duration, usize) = (Duration::from_millis(100), 50);
@@ -37,7 +38,7 @@ impl Sentinel {
         }
         let folder = tempfile::tempdir().expect("a folder");
         let config = folder.path().join("sentinel.conf");
-        let port = crate::world::reserved_port();
+        let port = cfgserver_test_support::reserved_port();
         let text = format!("port {port}\nbind 127.0.0.1\ndir {}\n", folder.path().display());
         fs::write(&config, text).expect("a configuration");
         let process = Command::new("redis-server")

@@ -17,9 +17,8 @@ mod writers;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::{FAILOVER, Lab, Node, cfgserver, is_long_run, now, release, shown};
 use serde_json::Value as Json;
-
-use crate::world::{FAILOVER, Lab, Node, cfgserver, is_long_run, now, release, shown};
 use servers::{Server, Shards};
 use writers::Writers;
 

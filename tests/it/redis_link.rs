@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use cfgserver::core::conversations::{InstanceConnection as _, OrderConnection as _};
-use cfgserver::core::model::{Address, Facts, GroupConfig, MyId, OwnCluster, Role, RunId, Term};
-use cfgserver::redis::{Answer, LeaderName, Link, LinkError, Order, OrderError, OrderLink, request};
+use cfgserver_leader::conversations::{InstanceConnection as _, OrderConnection as _};
+use cfgserver_model::{Address, Facts, GroupConfig, MyId, OwnCluster, Role, RunId, Term};
+use cfgserver_redis::{Answer, LeaderName, Link, LinkError, Order, OrderError, OrderLink, request};
 
 use crate::fake_redis::{Deed, FakeRedis, healthy, info};
 use crate::servers::{SOON, Server, redis_is_missing};
@@ -349,8 +349,8 @@ async fn a_hung_instance_times_out_and_a_dead_one_refuses() {
     assert_eq!(refused.unwrap_err(), LinkError::Refused);
 }
 
-fn target(fake: &FakeRedis) -> cfgserver::redis::Target {
-    cfgserver::redis::Target::new(fake.address, &GroupConfig::default())
+fn target(fake: &FakeRedis) -> cfgserver_redis::Target {
+    cfgserver_redis::Target::new(fake.address, &GroupConfig::default())
 }
 
 #[tokio::test]

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, SOON, wait_until};
+
 use crate::redis_link::permissions::DOCUMENTED;
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, SOON, wait_until};
 
 #[test]
 fn a_primary_that_cannot_save_is_replaced_made_a_replica_and_loses_its_clients() {

@@ -1,9 +1,9 @@
 //! Two regions of real instances. Each address of the loopback network stands for a host.
 
-use cfgserver::core::status::FleetStatus;
+use cfgserver_api::status::FleetStatus;
+use cfgserver_test_support::{FAILOVER, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
 
 use crate::status::real::{EAST, WEST, pair};
-use crate::world::{FAILOVER, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
 
 const REGIONS: &str = "[regions]\nbj = [\"east\"]\nnj = [\"west\"]\n";
 

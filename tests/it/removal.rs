@@ -1,8 +1,8 @@
 //! A node is lost for good; which ones may be removed then.
 //! Port 11 of loopback stands for an instance that does not exist: nobody listens there.
 
-use crate::world::cluster::set;
-use crate::world::{Cluster, Lab, Node, NodeOptions, SOON, Value, wait_until};
+use cfgserver_test_support::cluster::set;
+use cfgserver_test_support::{Cluster, Lab, Node, NodeOptions, SOON, Value, wait_until};
 
 fn remove(through: &Node, id: u64) -> Value {
     through.call(&["CFG", "NODE", "REMOVE", &id.to_string()])

@@ -1,6 +1,6 @@
 //! Groups whose instances call commands something else.
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, SOON, Value, wait_for};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, Value, wait_for};
 
 const RENAMED: [(&str, &str); 3] = [
     ("CONFIG", "own-config"),
@@ -40,7 +40,7 @@ fn a_group_with_renamed_commands_fails_over_and_the_old_primary_is_turned() {
     rename(&cluster);
     let (old, new) = (group.members[0].port, group.members[1].port);
     // A client of the old primary is disconnected, and the new role is in the configuration file: the whole order.
-    let client = crate::world::Client::connect(old).unwrap();
+    let client = cfgserver_test_support::Client::connect(old).unwrap();
     group.members[1].call(&["PING"]);
     let answer = cluster.nodes[0].call(&["SENTINEL", "FAILOVER", "alpha"]);
     assert!(answer.is_ok(), "{answer}");

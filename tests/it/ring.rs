@@ -1,4 +1,4 @@
-//! The rings of `core::ring`, against Debian's nutcracker: each of its servers answers with its own number, so that the
+//! The rings of `cfgserver_model::ring`, against Debian's nutcracker: each of its servers answers with its own number, so that the
 //! reply to a GET says where the proxy sent the key.
 
 use std::collections::BTreeSet;
@@ -7,10 +7,9 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Command;
 
 use bytes::BytesMut;
-use cfgserver::core::resp::{Decoder, Limits};
-use cfgserver::core::ring::{Distribution, HashTag, KeyHash, Ring, Rules, unnamed};
-
-use crate::world::{Client, Lab, Process, SOON, has_program, wait_for};
+use cfgserver_model::resp::{Decoder, Limits};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Ring, Rules, unnamed};
+use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_for};
 
 const SERVERS: usize = 6;
 /// Names in the order of the file, which is not that of the proxy. The last two have none.

@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, Node, NodeOptions, SOON, Subscriber, Value, wait_for, wait_until};
+use cfgserver_test_support::{
+    Cluster, FAILOVER, Group, Lab, Node, NodeOptions, SOON, Subscriber, Value, wait_for, wait_until,
+};
 
 /// A program in the world's folder, and the file that it writes a line to each time.
 struct Script {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, Node, Redis, SOON, Value, wait_for, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Node, Redis, SOON, Value, wait_for, wait_until};
 
 fn accepts_a_change(node: &Node, down_after_ms: usize) -> bool {
     let value = down_after_ms.to_string();

@@ -4,11 +4,10 @@ use std::fs;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use cfgserver::core::model::{Address, GroupConfig, Instant};
-use cfgserver::platform::clock::Clock;
-use cfgserver::redis::{Answer, Link, Target, request};
-
-use crate::world::reserved_port;
+use cfgserver_io::clock::Clock;
+use cfgserver_model::{Address, GroupConfig, Instant};
+use cfgserver_redis::{Answer, Link, Target, request};
+use cfgserver_test_support::reserved_port;
 
 /// Long enough for whatever should happen at once, on a machine that does other things too.
 pub(crate) const SOON: Duration = Duration::from_secs(20);

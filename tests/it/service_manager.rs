@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use crate::world::{Lab, Node, NodeOptions, Process, SOON, has_program, skip};
+use cfgserver_test_support::{Lab, Node, NodeOptions, Process, SOON, has_program, skip};
 
 /// The socket that systemd would listen on.
 struct ServiceManager {

@@ -1,6 +1,6 @@
 //! A primary that takes longer to load its data than `master-reboot-down-after-period` allows.
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, wait_until};
 
 /// As in the test `12-master-reboot` of Redis Sentinel, the keys are not replicated: the promoted replica is empty.
 #[test]

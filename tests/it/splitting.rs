@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use cfgserver::testing::fail_points::FailPoint;
-
-use crate::agent::{Agent, runs_nutcracker};
-use crate::world::{
+use cfgserver_io::testing::fail_points::FailPoint;
+use cfgserver_test_support::{
     Client, Cluster, Lab, Node, Redis, cfgserver, has_program, is_long_run, now, number_from_environment, shown,
     wait_until,
 };
+
+use crate::agent::{Agent, runs_nutcracker};
 
 /// Longer than any split takes that goes on.
 const LIMIT: Duration = Duration::from_secs(600);

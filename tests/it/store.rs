@@ -4,10 +4,9 @@ use std::io;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use cfgserver::cluster::storage::{Meta, OnDurable, Store};
-use cfgserver::core::state::Record;
-
-use crate::memory_store::MemoryStore;
+use cfgserver_raft::storage::memory::MemoryStore;
+use cfgserver_raft::storage::{Meta, OnDurable, Store};
+use cfgserver_state::Record;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -247,11 +246,10 @@ macro_rules! rules {
             $(#[test] fn $rule() { super::$rule(&super::MemoryStore::new()); })*
         }
 
-        #[cfg(feature = "rocksdb")]
         mod rocks {
             $(#[test] fn $rule() {
                 let dir = tempfile::tempdir().unwrap();
-                super::$rule(&cfgserver::cluster::storage::RocksStore::open(dir.path(), "fresh").unwrap());
+                super::$rule(&cfgserver_raft::storage::RocksStore::open(dir.path(), "fresh").unwrap());
             })*
         }
     };
@@ -275,11 +273,11 @@ rules! {
 }
 
 /// Both stores do the same to any calls, and RocksDB also across restarts.
-#[cfg(feature = "rocksdb")]
 mod alike {
-    use super::*;
-    use cfgserver::cluster::storage::RocksStore;
+    use cfgserver_raft::storage::RocksStore;
     use proptest::prelude::*;
+
+    use super::*;
 
     #[derive(Clone, Debug)]
     enum Call {

@@ -3,8 +3,8 @@
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 
-use cfgserver::cluster::storage::{Meta, OpenError, RocksStore, Store};
-use cfgserver::core::state::Record;
+use cfgserver_raft::storage::{Meta, OpenError, RocksStore, Store};
+use cfgserver_state::Record;
 use tempfile::TempDir;
 
 use crate::store::{durably, entries, log, value};

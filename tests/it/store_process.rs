@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use cfgserver::cluster::storage::{Meta, OnDurable, OpenError, RocksStore, Store};
-use cfgserver::core::state::Record;
+use cfgserver_raft::storage::{Meta, OnDurable, OpenError, RocksStore, Store};
+use cfgserver_state::Record;
 
 use crate::store::{callback, log, value};
 

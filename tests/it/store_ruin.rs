@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use cfgserver::cluster::storage::RocksStore;
+use cfgserver_raft::storage::RocksStore;
+use image::{Content, Image};
 
 use crate::store_process::Chance;
-use image::{Content, Image};
 
 const DAMAGES: &str = "CFGSERVER_TEST_DAMAGES";
 const DAMAGES_USUAL: usize = 480;

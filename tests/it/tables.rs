@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use cfgserver::core::commands::table;
-use cfgserver::core::settings::{Kind, TABLE};
+use cfgserver_api::commands::table;
+use cfgserver_model::settings::{Kind, TABLE};
 
-use crate::layers::read_all;
+use crate::sources::read_all;
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -80,22 +80,18 @@ fn every_promise_of_the_security_page_has_a_test() {
     }
 }
 
-/// The picture in `src/lib.rs` has the folders: `layers.rs` compares it.
 #[test]
-fn the_map_of_the_code_has_every_file_that_decides() {
+fn the_map_of_the_code_has_every_crate() {
     let map = read("docs/architecture.md");
-    let rows: Vec<&str> = map.lines().filter(|line| line.starts_with("| `")).collect();
-    let entries = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/core")).unwrap();
-    let files = entries.map(Result::unwrap).filter(|entry| entry.path().is_file());
-    let names: Vec<String> = files.map(|entry| entry.file_name().into_string().unwrap()).collect();
+    let entries = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap();
+    let crates = entries.map(Result::unwrap).filter(|entry| entry.path().is_dir());
+    let names: Vec<String> = crates.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert!(names.len() > 5, "{names:?}");
-    for name in names
-        .iter()
-        .filter(|name| name.ends_with(".rs") && !["mod.rs", "crate.rs"].contains(&name.as_str()))
-    {
-        let file = format!("`{name}`");
-        let is_named = |row: &&str| row.split(" | ").next().is_some_and(|cell| cell.contains(&file));
-        assert!(rows.iter().any(is_named), "docs/architecture.md lacks core/{name}");
+    for name in names {
+        assert!(
+            map.contains(&format!("\n| `{name}` |")),
+            "docs/architecture.md lacks {name}"
+        );
     }
 }
 

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use cfgserver::platform::net::connect_by;
-use cfgserver::platform::tls::{CertificateFiles, Tls, TlsClient, TlsFiles};
+use cfgserver_io::net::connect_by;
+use cfgserver_io::tls::{CertificateFiles, Tls, TlsClient, TlsFiles};
+use cfgserver_test_support::certificates::Authority;
+use cfgserver_test_support::{
+    Client, Cluster, FAILOVER, Lab, Node, Process, SOON, Value, cfgserver, holds_for, wait_until,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use crate::world::certificates::Authority;
-use crate::world::{Client, Cluster, FAILOVER, Lab, Node, Process, SOON, Value, cfgserver, holds_for, wait_until};
 
 /// A CA, and a client with a certificate.
 struct Secured {
@@ -26,7 +27,7 @@ impl Secured {
         let help = Command::new("redis-cli").arg("--help").output().unwrap();
         let help = [help.stdout, help.stderr].concat();
         if !String::from_utf8_lossy(&help).contains("--tls") {
-            crate::world::skip("redis-cli speaks no TLS");
+            cfgserver_test_support::skip("redis-cli speaks no TLS");
             return None;
         }
         let authority = Authority::new();

@@ -1,8 +1,7 @@
 //! What proxies route by, on real nodes: the same document everywhere, replicas for reads, and the registry of proxies.
 
+use cfgserver_test_support::{Cluster, Group, Lab, Node, SOON, Subscriber, Value, wait_for, wait_until};
 use serde_json::Value as Json;
-
-use crate::world::{Cluster, Group, Lab, Node, SOON, Subscriber, Value, wait_for, wait_until};
 
 /// The document of the pool `sigma` that a node has.
 fn document(node: &Node) -> Option<Json> {

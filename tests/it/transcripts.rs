@@ -21,10 +21,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
-use cfgserver::core::commands::{Spec, table};
-use cfgserver::core::resp::{Decoder, Limits, Request};
-
-use crate::golden::updates_expected;
+use cfgserver_api::commands::{Spec, table};
+use cfgserver_model::resp::{Decoder, Limits, Request};
+use cfgserver_test_support::golden::updates_expected;
 use world::TranscriptNode;
 
 /// Longest line that a rewrite makes.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::world::{Lab, Node, SOON, cfgserver, program, shown, wait_for, wait_until};
+use cfgserver_test_support::{Lab, Node, SOON, cfgserver, program, shown, wait_for, wait_until};
 
 /// Runs the program without settings of the environment; the exit code and everything that it printed.
 fn run(words: &[&str]) -> (i32, String) {

@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::world::{Client, Cluster, Group, Lab, Node, SOON, Value, now, number_from_environment, program, wait_until};
+use cfgserver_test_support::{
+    Client, Cluster, Group, Lab, Node, SOON, Value, now, number_from_environment, program, wait_until,
+};
 
 const DOWN_AFTER: Duration = Duration::from_millis(1_000);
 /// How long a client waits for one node.

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use cfgserver::core::commands::Changes;
-use cfgserver::core::resp::{Request, split_line};
+use cfgserver_api::commands::Changes;
+use cfgserver_model::resp::{Request, split_line};
+use cfgserver_test_support::{Client, Cluster, Lab, Node, SOON, wait_until};
 
 use crate::transcripts::world::TranscriptNode;
 use crate::transcripts::{escape, requests, row_of};
-use crate::world::{Client, Cluster, Lab, Node, SOON, wait_until};
 
 const OK: &str = "+OK\\r\\n";
 const PASSWORD: &str = "correct-horse-battery";

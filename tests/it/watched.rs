@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::world::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, Value, wait_until};
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, Value, wait_until};
 
 fn scene(world: &Lab, replicas: usize) -> (Cluster, Group, Vec<Subscriber>) {
     let mut cluster = Cluster::start(world, 3);

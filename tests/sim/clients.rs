@@ -9,22 +9,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_core::core::api::Write;
-use cfgserver_core::core::commands::{Effect, Render, Session, dispatch};
-use cfgserver_core::core::model::{Address, GroupName, Instant, NodeId};
-use cfgserver_core::core::resp::{Reply, Request};
-use cfgserver_core::core::sentinel::{Published, publish};
-use cfgserver_core::core::view::ListenerMode;
+use cfgserver_api::commands::{Effect, Render, Session, dispatch};
+use cfgserver_api::view::ListenerMode;
+use cfgserver_leader::messages::Write;
+use cfgserver_linearizability::{Group, Histories, Ticket};
+use cfgserver_model::resp::{Reply, Request};
+use cfgserver_model::{Address, GroupName, Instant, NodeId};
+use cfgserver_state::sentinel::{Published, publish};
+pub(crate) use proxies::{Proxy, Step};
+use view::with_view;
 
 use crate::core::Core;
 use crate::event::Event;
 use crate::fact::Fact;
-use crate::linear::{Group, Histories, Ticket};
 use crate::pool::RingProxy;
 use crate::world::{Simulation, group_name};
-
-pub(crate) use proxies::{Proxy, Step};
-use view::with_view;
 
 /// How long a write of a client may take.
 const WRITE_MS: u64 = 5_000;

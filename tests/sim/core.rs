@@ -5,9 +5,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{Address, Facts, NodeId};
+use cfgserver_model::{Address, Facts, NodeId};
+use cfgserver_test_support::chance::Chance;
 
-use crate::chance::Chance;
 use crate::event::{Event, Reached};
 use crate::fact::Fact;
 use crate::log::Log;

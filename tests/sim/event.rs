@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::api::{Write, WriteError, WriteReply};
-use cfgserver_core::core::detection::{PingAnswer, VoteAck, VoteReport};
-use cfgserver_core::core::model::{Address, Facts, GroupId, NodeId, Term};
-use cfgserver_core::core::proxies::{ProxyNews, SeenProxy};
+use cfgserver_failover::detection::{PingAnswer, VoteAck, VoteReport};
+use cfgserver_leader::messages::{Write, WriteError, WriteReply};
+use cfgserver_model::{Address, Facts, GroupId, NodeId, Term};
+use cfgserver_state::proxies::{ProxyNews, SeenProxy};
 
 use crate::clients::Step;
 use crate::faults::Fault;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::api::{Write, WriteReply};
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Event, FailoverKind, GroupId, GroupName, NodeId, RunId, Term};
-use cfgserver_core::core::planned_work::Visit;
-use cfgserver_core::core::state::{Command, Outcome, State};
+use cfgserver_failover::planner::Order;
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_leader::planned_work::Visit;
+use cfgserver_model::{Address, Event, FailoverKind, GroupId, GroupName, NodeId, RunId, Term};
+use cfgserver_state::{Command, Outcome, State};
 
 use crate::redis::{Continued, Index, Overwritten};
 

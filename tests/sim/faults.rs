@@ -7,14 +7,13 @@ mod regions;
 mod restore;
 mod traps;
 
-use cfgserver_core::core::model::NodeId;
+use cfgserver_model::NodeId;
+pub(crate) use traps::Trap;
 
 use crate::core::START;
 use crate::event::Event;
 use crate::redis::Index;
 use crate::world::Simulation;
-
-pub(crate) use traps::Trap;
 
 /// A fault, or its end.
 #[derive(Clone, Debug)]

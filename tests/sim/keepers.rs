@@ -1,8 +1,8 @@
 //! Keepers between regions: what the nodes have them do, what they report, and what goes wrong with them.
 
-use cfgserver_core::core::conversations::LeaderContext;
-use cfgserver_core::core::keepers::{KeeperReport, KeptGroups};
-use cfgserver_core::core::model::{Address, GroupName, Instant};
+use cfgserver_leader::conversations::LeaderContext;
+use cfgserver_model::{Address, GroupName, Instant};
+use cfgserver_state::keepers::{KeeperReport, KeptGroups};
 
 use crate::core::START;
 use crate::event::Event;

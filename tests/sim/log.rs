@@ -10,14 +10,13 @@ mod members;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{self, NodeId, Term, Timestamp};
-use cfgserver_core::core::state::{self, Command, Entry, Outcome, State};
+use cfgserver_model::{NodeId, Term, Timestamp};
+use cfgserver_state::{Command, Entry, Outcome, State};
+pub(crate) use members::Members;
 
 use crate::core::Core;
 use crate::event::Event;
 use crate::fact::Fact;
-
-pub(crate) use members::Members;
 
 /// How long a majority's answer keeps the lease.
 const LEASE_MS: u64 = 550;
@@ -39,7 +38,7 @@ pub(crate) struct Committed {
     pub(crate) origin: Option<Origin>,
     pub(crate) entry: Option<Arc<Entry>>,
     pub(crate) outcome: Option<Outcome>,
-    pub(crate) events: Arc<Vec<model::Event>>,
+    pub(crate) events: Arc<Vec<cfgserver_model::Event>>,
     pub(crate) state: Arc<State>,
 }
 
@@ -187,7 +186,10 @@ impl Core {
         }
         let before = self.log.state();
         let mut state = before.as_ref().clone();
-        let applied = pending.entry.as_ref().map(|entry| state::apply(&mut state, entry));
+        let applied = pending
+            .entry
+            .as_ref()
+            .map(|entry| cfgserver_state::apply(&mut state, entry));
         let after = Arc::new(state);
         let index = self.log.entries.len();
         let (outcome, events) = match applied {
@@ -219,7 +221,7 @@ impl Core {
         });
     }
 
-    fn tell_commit(&mut self, index: usize, entry: &Entry, outcome: &Outcome, events: &[model::Event]) {
+    fn tell_commit(&mut self, index: usize, entry: &Entry, outcome: &Outcome, events: &[cfgserver_model::Event]) {
         if !self.story.is_kept() {
             return;
         }
@@ -230,7 +232,7 @@ impl Core {
         let text = self.named(&format!("{index}: {:?} {outcome}", entry.command));
         self.tell("log", || text);
         for event in events {
-            let published = cfgserver_core::core::sentinel::publish(event);
+            let published = cfgserver_state::sentinel::publish(event);
             let payload = String::from_utf8_lossy(&published.payload).into_owned();
             let text = self.named(&format!("    {} {payload}", published.channel));
             self.tell("log", || text);

@@ -3,10 +3,8 @@
 //! As a test binary, this runs the fixed sweep of each simulator. `scripts/sim` replays one seed, or sweeps any range.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-mod chance;
 mod clients;
 mod core;
-mod doubles;
 mod event;
 mod fact;
 mod faults;
@@ -15,7 +13,6 @@ mod groups;
 mod invariants;
 mod joined;
 mod keepers;
-mod linear;
 mod log;
 #[cfg(feature = "mutations")]
 mod mutations;

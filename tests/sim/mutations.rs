@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use cfgserver_core::core::defects::{Mutation, switch};
+use cfgserver_model::defects::{Mutation, switch};
 
 use crate::runner::{Simulator, first_failure};
 
@@ -157,7 +157,7 @@ fn parse_mutation(name: &str) -> Result<Mutation, &'static str> {
     let found = Mutation::ALL
         .into_iter()
         .find(|mutation| name == format!("{mutation:?}"));
-    found.ok_or("src/core/defects.rs lists the names")
+    found.ok_or("src/model/src/defects.rs lists the names")
 }
 
 impl Options {

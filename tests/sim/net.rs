@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::model::NodeId;
+use cfgserver_model::NodeId;
 
 use crate::redis::Index;
 

@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{Address, GroupName, NodeId};
-use cfgserver_core::core::pools::Pool;
-use cfgserver_core::core::proxies::{ProxyReport, ProxyState};
-use cfgserver_core::core::ring::CharSign;
+use cfgserver_model::pools::Pool;
+use cfgserver_model::ring::CharSign;
+use cfgserver_model::{Address, GroupName, NodeId};
+use cfgserver_state::proxies::{ProxyReport, ProxyState};
 
 use crate::event::Event;
 use crate::fact::Fact;

@@ -1,7 +1,7 @@
 //! The goals of the simulator of groups: the stages, rules and reasons that its sweeps must reach.
 
-use cfgserver_core::core::model::{Automatic, FailoverKind, Fault, ReconfStep, Setting};
-use cfgserver_core::core::state::{Command, MembersChange, Outcome, PlannedWorkChange};
+use cfgserver_model::{Automatic, FailoverKind, Fault, ReconfStep, Setting};
+use cfgserver_state::{Command, MembersChange, Outcome, PlannedWorkChange};
 
 use crate::faults::{KINDS, moments};
 use crate::invariants::Invariants;

@@ -1,8 +1,8 @@
 //! What a seed decides before the run: sizes, settings, how bad the weather is.
 
-use cfgserver_core::core::detection::Probing;
+use cfgserver_failover::detection::Probing;
+use cfgserver_test_support::chance::Chance;
 
-use crate::chance::Chance;
 use crate::redis::Workload;
 
 /// A split takes about so long when nothing goes wrong.

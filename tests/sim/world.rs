@@ -4,9 +4,11 @@ mod end;
 mod scene;
 pub(crate) mod setup;
 
-use cfgserver_core::core::model::{GroupName, NodeId};
+use cfgserver_model::{GroupName, NodeId};
+use cfgserver_test_support::chance::Chance;
+use end::LOOK_MS;
+use scene::Stage;
 
-use crate::chance::Chance;
 use crate::clients::Clients;
 use crate::core::{Core, START};
 use crate::event::{Event, ProbeAnswer, ProbeLink};
@@ -15,9 +17,6 @@ use crate::invariants::Invariants;
 use crate::node::Node;
 use crate::record::{Coverage, Story};
 use crate::settings::Settings;
-
-use end::LOOK_MS;
-use scene::Stage;
 
 pub(crate) struct Simulation {
     pub(crate) core: Core,
@@ -234,7 +233,7 @@ impl Simulation {
             Event::FeedTick { .. } => node.feed_tick(core),
             Event::Proposed { proposal, result, .. } => node.proposed(core, proposal, result),
             Event::ProposalLimit { proposal, .. } => {
-                node.proposed(core, proposal, Err(cfgserver_core::core::api::WriteError::Unknown));
+                node.proposed(core, proposal, Err(cfgserver_leader::messages::WriteError::Unknown));
             }
             Event::WriteAt {
                 request, from, write, ..
@@ -259,9 +258,9 @@ impl Simulation {
             return self.core.push(at, Event::Pinged(link));
         }
         let meaning = if instance.loading(now) {
-            cfgserver_core::core::detection::PingAnswer::Busy
+            cfgserver_failover::detection::PingAnswer::Busy
         } else {
-            cfgserver_core::core::detection::PingAnswer::Pong
+            cfgserver_failover::detection::PingAnswer::Pong
         };
         // It takes both ways in one: the node hears at once, unless it stands still.
         self.send_to_node(node, link.answered(ProbeAnswer::Ping(meaning)));

@@ -3,20 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::writes::{Outcome, Write};
+use cfgserver_test_support::client::Value;
+
 use super::clients::Clients;
 use super::complaints::complaint_of;
 use super::design::SPLIT_POOL;
 use super::fleet::{Fleet, Group};
-use super::joined;
 use super::losses::Losses;
-use super::remedies;
 use super::run::{Excuses, REPLICATED_MS, Run};
 use super::shards::Shards;
-use crate::client::Value;
+use super::{joined, remedies};
 use crate::moment::{last, ms, within};
 use crate::operate::clients::Glance;
 use crate::writer::numbers_held;
-use crate::writes::{Outcome, Write};
 
 /// Long after everything should be well again, also on a machine that does other things.
 const WELL: Duration = Duration::from_secs(120);

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cfgserver_test_support::client::Client;
 use serde_json::Value as Json;
 
 use super::design::has_writer;
@@ -12,7 +13,6 @@ use super::joined::{self, Ledger};
 use super::proxies::Door;
 use super::shards::ShardClient;
 use super::writer::{Book, Writer};
-use crate::client::Client;
 use crate::crew::{Crew, Pulse, Stop};
 use crate::moment::{last, ms};
 

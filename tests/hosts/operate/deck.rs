@@ -2,8 +2,9 @@
 //!
 //! All seeds go through the same rounds in the same order. Each begins at another place, so that some hours of several seeds have all.
 
+use cfgserver_test_support::chance::Chance;
+
 use super::steps::Step;
-use crate::chance::Chance;
 
 /// Decides the order of the rounds, which all seeds share.
 const ORDER: u64 = 368;

@@ -7,6 +7,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::certificates::{Authority, write_key};
+use cfgserver_test_support::checkers::writes::ip;
+use cfgserver_test_support::client::Value;
+
 use super::design::{self, ACCEPT_LOSS, ACCEPT_LOSS_MS, DESIGNS, NODE_ZONES, POOLS, PROXY_ZONES, ZONES};
 use super::fleet_file::{FleetFile, PoolSection, quoted};
 use super::joined::Joined;
@@ -15,15 +19,12 @@ use super::proxies::Proxy;
 use super::releases::Programs;
 use super::server::{Access, STARTED, Server};
 use super::shards::Shards;
-use crate::certificates::{Authority, write_key};
-use crate::client::Value;
 use crate::enclosure::{FOLDER, NAMES};
 use crate::keeper::Keeper;
 use crate::moment::wait_for;
 use crate::network::{self, Host};
 use crate::node::{Node, PORT as NODE_PORT};
 use crate::regions::Region;
-use crate::writes::ip;
 
 const FORMED: Duration = Duration::from_secs(60);
 const NODES: u8 = 3;

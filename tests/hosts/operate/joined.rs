@@ -5,12 +5,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use cfgserver_test_support::client::{Client, Value};
+use cfgserver_test_support::contents::{conflicting_write, contents, differences};
+
 use super::fleet::Fleet;
 use super::fleet_file::quoted;
 use super::releases::{Programs, Release};
 use super::server::{Access, Server};
-use crate::client::{Client, Value};
-use crate::contents::{conflicting_write, contents, differences};
 use crate::crew::Stop;
 use crate::moment::last;
 use crate::network::Host;

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::client::{Client, Value};
+use cfgserver_test_support::client::{Client, Value};
+
 use crate::enclosure::{BINARY, FOLDER};
 use crate::moment::ms;
 use crate::node::Node;

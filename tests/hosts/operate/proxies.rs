@@ -7,18 +7,19 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::writes::Outcome;
+use cfgserver_test_support::client::{Client, Value};
+
 use super::fleet::Fleet;
 use super::joined;
 use super::proxy_starts::{self, Restarts};
 use super::writer::Book;
-use crate::client::{Client, Value};
 use crate::crew::Stop;
 use crate::enclosure::{BINARY, FOLDER};
 use crate::moment::last;
 use crate::network::Host;
 use crate::service::Service;
 use crate::writer::{self, numbers_held};
-use crate::writes::Outcome;
 
 pub(crate) const NETWORK: u8 = 31;
 const FIRST_PORT: u16 = 22_121;

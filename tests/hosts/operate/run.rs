@@ -5,6 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use cfgserver_test_support::chance::Chance;
+use cfgserver_test_support::checkers::writes::{Write, ip};
+
 use super::clients::Clients;
 use super::fleet::Fleet;
 use super::operator::{self, Done, Typed};
@@ -12,9 +15,7 @@ use super::proxies::Door;
 use super::steps::Step;
 use super::tally::Tally;
 use super::todo::Todo;
-use crate::chance::Chance;
 use crate::moment::{last, ms};
-use crate::writes::{Write, ip};
 
 /// A replica may have a write so much later than the primary.
 pub(crate) const REPLICATED_MS: u64 = 200;

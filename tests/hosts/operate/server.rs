@@ -5,15 +5,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::writes::ip;
+use cfgserver_test_support::client::{Client, Value};
+
 use super::design::host_name;
 use super::releases::{Programs, Release};
-use crate::client::{Client, Value};
 use crate::enclosure::FOLDER;
 use crate::moment::wait_for;
 use crate::network::Host;
 use crate::service::Service;
 use crate::wall_clock::WallClock;
-use crate::writes::ip;
 
 const PATIENCE: Duration = Duration::from_secs(2);
 pub(crate) const STARTED: Duration = Duration::from_secs(60);

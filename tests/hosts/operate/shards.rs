@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::writes::{Outcome, Write};
+use cfgserver_test_support::client::{Client, Value};
+
 use super::fleet_file::quoted;
 use super::releases::{Programs, Release};
 use super::server::{Access, STARTED, Server};
 use super::writer::Book;
-use crate::client::{Client, Value};
 use crate::crew::Stop;
 use crate::moment::{last, wait_for};
 use crate::network::Host;
-use crate::writes::{Outcome, Write};
 
 /// The name of each, its release, and the port at which each host has a server. Two more have the next port. The first one is there before
 /// cfgserver and moves slots key by key; the second one is made by the fleet file, and moves them atomically.

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cfgserver_test_support::client::Value;
+
 use super::fleet::Fleet;
-use super::operator;
-use super::remedies;
 use super::run::Run;
-use crate::client::Value;
+use super::{operator, remedies};
 use crate::moment::{last, within};
 
 /// Longer than any work takes that goes on.

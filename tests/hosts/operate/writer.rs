@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::writes::{Outcome, Write};
+use cfgserver_test_support::client::{Client, Value};
+
 use super::server::Access;
-use crate::client::{Client, Value};
 use crate::crew::Stop;
 use crate::moment::{last, ms};
 use crate::writer::{key, primary_of};
-use crate::writes::{Outcome, Write};
 
 /// Between two writes, and between two attempts to find a primary.
 const PACE_MS: u64 = 50;

@@ -63,7 +63,7 @@ fn sums(text: &mut String, report: &Report) {
     faults.iter().for_each(|fault| operator.add(fault.operator));
     let operator_lost: usize = faults.iter().map(|fault| fault.operator_lost.len()).sum();
     let worst = |measure: fn(&FaultReport) -> u64| faults.iter().map(measure).max().unwrap_or(0);
-    let overlap = |measure: fn(&crate::two_primaries::Overlap) -> u64| {
+    let overlap = |measure: fn(&cfgserver_test_support::checkers::two_primaries::Overlap) -> u64| {
         let all = faults.iter().flat_map(|fault| &fault.overlaps);
         all.map(measure).max().unwrap_or(0)
     };

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Lab, SOON, holds_for, wait_until};
+
 use super::{Agent, FakeNode};
-use crate::world::{Lab, SOON, holds_for, wait_until};
 
 const HOOK: &str = "[hook]\ncommand = [\"true\"]\ngroups = [\"alpha\"]\n[pace]\nrefresh-ms = 200\n";
 

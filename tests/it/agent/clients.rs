@@ -1,7 +1,8 @@
 //! The clients of a pool, from the fleet file to the list that BDRP reads.
 
+use cfgserver_test_support::{Cluster, Group, Lab, SOON, wait_until};
+
 use super::Agent;
-use crate::world::{Cluster, Group, Lab, SOON, wait_until};
 
 #[test]
 fn the_clients_of_the_fleet_file_reach_bdrp_without_a_restart() {

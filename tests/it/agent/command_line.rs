@@ -1,7 +1,8 @@
 //! The subcommands, exit codes and error texts of `cfgserver agent`.
 
+use cfgserver_test_support::{Lab, cfgserver};
+
 use super::Agent;
-use crate::world::{Lab, cfgserver};
 
 const PROXY: &str =
     "[proxy]\nkind = \"nutcracker\"\ntemplate = \"n.yml\"\nrestart = [\"true\"]\n[groups]\nsecond = \"beta\"\n";

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use crate::world::{Client, Lab, Value};
+use cfgserver_test_support::{Client, Lab, Value};
 
 /// The replies of a fake node.
 #[derive(Clone, Debug)]

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, SOON, holds_for, wait_for, wait_until};
 use serde_json::Value as Json;
 
 use super::Agent;
-use crate::world::{Cluster, FAILOVER, Lab, Node, SOON, holds_for, wait_for, wait_until};
 
 const HOOK: &str = "[hook]\ncommand = [\"true\"]\ngroups = [\"alpha\", \"beta\"]\n[pace]\nrefresh-ms = 60000\n";
 

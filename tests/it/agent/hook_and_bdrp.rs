@@ -1,9 +1,9 @@
 //! The hook, and the file of BDRP with its read replicas, in front of real groups.
 
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, wait_for, wait_until};
 use serde_json::Value as Json;
 
 use super::Agent;
-use crate::world::{Cluster, FAILOVER, Group, Lab, SOON, wait_for, wait_until};
 
 /// The documents that the hook got.
 fn documents(agent: &Agent) -> Vec<Json> {

@@ -1,8 +1,9 @@
 //! Debian's nutcracker, with a pool that follows the cluster's.
 
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, SOON, Value, has_program, wait_until};
+
 use super::{Agent, FakeNode, runs_nutcracker};
 use crate::users::rules;
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Redis, SOON, Value, has_program, wait_until};
 
 /// The topology of the pool `shop`, with a server for each port.
 fn topology(version: u64, ports: &[u16]) -> String {

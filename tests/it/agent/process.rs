@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 use std::process::{ExitStatus, Output};
 
+use cfgserver_test_support::{Lab, Process, SOON, cfgserver, wait_for};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value as Json;
-
-use crate::world::{Lab, Process, SOON, cfgserver, wait_for};
 
 /// The configuration of an agent that reads statistics only where the test has told the proxy to have them (`-s`). At the default port may
 /// be a proxy of others.

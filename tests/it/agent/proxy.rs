@@ -3,8 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cfgserver_test_support::{
+    Client, Cluster, FAILOVER, Group, Lab, SOON, has_program, holds_for, now, wait_for, wait_until,
+};
+
 use super::{Agent, runs_nutcracker};
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, SOON, has_program, holds_for, now, wait_for, wait_until};
 
 const KEYS: usize = 40;
 
@@ -227,7 +230,7 @@ fn without_nodes_and_state_the_proxy_starts_with_the_template() {
     if !has_program("nutcracker") {
         return;
     }
-    let redis = crate::world::Redis::start(&world, &[]);
+    let redis = cfgserver_test_support::Redis::start(&world, &[]);
     let (port, stats) = (world.port(), world.port());
     let rest = runs_nutcracker(stats);
     let mut agent = Agent::new(&world, &[world.port()], &rest);
@@ -319,7 +322,7 @@ fn a_new_server_is_followed_and_an_invalid_edit_is_not_overwritten() {
     if !has_program("nutcracker") {
         return;
     }
-    let node = crate::world::Node::alone(&world);
+    let node = cfgserver_test_support::Node::alone(&world);
     for (name, port) in [("alpha", "11"), ("beta", "12")] {
         assert!(
             node.call(&["SENTINEL", "MONITOR", name, "127.0.0.1", port, "1"])

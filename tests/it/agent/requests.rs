@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cfgserver_test_support::{
+    Client, Cluster, FAILOVER, Group, Lab, Node, SOON, cfgserver, has_program, shown, wait_for, wait_until,
+};
 use serde_json::Value as Json;
 
 use super::{Agent, runs_nutcracker};
-use crate::world::{
-    Client, Cluster, FAILOVER, Group, Lab, Node, SOON, cfgserver, has_program, shown, wait_for, wait_until,
-};
 
 /// A client that waits so long after each reply sends fewer than 200 requests a second.
 const PAUSE: Duration = Duration::from_millis(5);

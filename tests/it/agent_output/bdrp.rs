@@ -1,6 +1,6 @@
 //! BDRP follows its primaries by itself and rewrites its file, but needs a restart to get back lost read replicas.
 
-use cfgserver::tools::agent::{Config, Outcome};
+use cfgserver_agent::{Config, Outcome};
 
 use super::folder::{AgentFolder, moved, open, refused, table};
 
@@ -33,7 +33,7 @@ fn folder_with() -> (AgentFolder, Config) {
     (folder, config)
 }
 
-fn server1(primary: &str, replicas: &[&str]) -> cfgserver::tools::agent::Table {
+fn server1(primary: &str, replicas: &[&str]) -> cfgserver_agent::Table {
     table(&[
         ("sigma-server1", primary, 2, replicas),
         ("sigma-server2", "10.0.0.4:6379", 1, &[]),

@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use cfgserver::tools::agent::{Config, Outcome, Table};
+use cfgserver_agent::{Config, Outcome, Table};
 
 use super::folder::{AgentFolder, TEMPLATE, eventually, moved, one_at, open, refused, unchanged};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
-use cfgserver::tools::agent::{Config, Outcome, PoolDocument, Table};
+use cfgserver_agent::{Config, Outcome, PoolDocument, Table};
 use serde_json::json;
 
 use super::folder::{AgentFolder, moved, open, refused};

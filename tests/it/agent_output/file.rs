@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::time::Duration;
 
-use cfgserver::tools::agent::{Outcome, Table};
+use cfgserver_agent::{Outcome, Table};
+use cfgserver_test_support::bench_limit;
 
 use super::folder::{AgentFolder, TEMPLATE, eventually, moved, one_at, open, refused, table, unchanged};
-use crate::world::bench_limit;
 
 #[tokio::test]
 async fn a_move_changes_one_address_and_restarts_the_proxy_once() {

@@ -4,13 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
-use cfgserver::core::model::Address;
-use cfgserver::platform::clock::Clock;
-use cfgserver::platform::tasks::Tasks;
-use cfgserver::tools::agent::{Config, Outcome, ProxyOutput, Route, Table};
+use cfgserver_agent::{Config, Outcome, ProxyOutput, Route, Table};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::Address;
+use cfgserver_test_support::{SOON, now};
 
 use crate::agent::with_own_statistics;
-use crate::world::{SOON, now};
 
 /// Two pools that stock twemproxy accepts.
 pub(super) const TEMPLATE: &str = "\

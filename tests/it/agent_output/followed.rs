@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver::tools::agent::{Config, Outcome, PoolDocument, ProxyOutput, Table};
+use cfgserver_agent::{Config, Outcome, PoolDocument, ProxyOutput, Table};
 
 use super::folder::{AgentFolder, at, moved, open, table};
 

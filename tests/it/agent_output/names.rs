@@ -5,11 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::process::Command;
 use std::time::Duration;
 
-use cfgserver::core::model::Address;
-use cfgserver::tools::agent::{Config, Outcome, ProxyOutput, Table};
+use cfgserver_agent::{Config, Outcome, ProxyOutput, Table};
+use cfgserver_model::Address;
+use cfgserver_test_support::{Client, Lab, Process, SOON, has_program, wait_until};
 
 use super::folder::{AgentFolder, eventually, open, table};
-use crate::world::{Client, Lab, Process, SOON, has_program, wait_until};
 
 const HOSTS: [[u8; 4]; 2] = [[127, 0, 0, 21], [127, 0, 0, 22]];
 /// The section of an agent that finds the proxy running.
@@ -238,9 +238,9 @@ async fn a_proxy_that_does_not_see_the_new_address_gets_addresses() {
     folder.write("hosts.new", &folder.read("hosts"));
     std::fs::rename(folder.path("hosts.new"), folder.path("hosts")).unwrap();
     assert!(output.follow_names(&one(&second, 2)));
-    let deadline = crate::world::now() + SOON;
+    let deadline = cfgserver_test_support::now() + SOON;
     while output.status().names_fault.is_none() {
-        assert!(crate::world::now() < deadline, "the agent does not notice");
+        assert!(cfgserver_test_support::now() < deadline, "the agent does not notice");
         who(port);
         output.template_changed().await;
         tokio::time::sleep(Duration::from_millis(5)).await;

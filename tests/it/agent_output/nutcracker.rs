@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cfgserver::tools::agent::{Config, Outcome, Table};
+use cfgserver_agent::{Config, Outcome, Table};
+use cfgserver_test_support::{Client, Lab, Redis, bench_limit, has_program, now};
 
 use super::folder::{AgentFolder, eventually, moved, open, refused, table};
-use crate::world::{Client, Lab, Redis, bench_limit, has_program, now};
 
 fn file(port: u16, primary: u16) -> String {
     format!(

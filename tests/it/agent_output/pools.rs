@@ -1,6 +1,6 @@
 //! Several pools with a server of the same name, which may or may not belong to the group of that name.
 
-use cfgserver::tools::agent::{Config, Outcome, Table};
+use cfgserver_agent::{Config, Outcome, Table};
 
 use super::folder::{AgentFolder, at, moved, open, table};
 

@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixListener;
 use std::time::Duration;
 
-use cfgserver::tools::agent::Config;
+use cfgserver_agent::Config;
 
 use super::folder::{AgentFolder, TEMPLATE, moved, one_at, open, refused, unchanged};
 

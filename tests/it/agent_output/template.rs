@@ -1,8 +1,8 @@
 //! Edits of the template while the agent runs.
 
-use cfgserver::platform::clock::Clock;
-use cfgserver::platform::tasks::Tasks;
-use cfgserver::tools::agent::{Outcome, ProxyOutput};
+use cfgserver_agent::{Outcome, ProxyOutput};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tasks::Tasks;
 
 use super::folder::{AgentFolder, TEMPLATE, moved, one_at, open, refused, unchanged};
 

@@ -1,7 +1,7 @@
 //! A restored cluster beside the one that its backup is of.
 
-use cfgserver::core::model::{PlannedWork, Standing};
-use cfgserver::core::state::{Command, PlannedWorkChange};
+use cfgserver_model::{PlannedWork, Standing};
+use cfgserver_state::{Command, PlannedWorkChange};
 
 use super::watched;
 

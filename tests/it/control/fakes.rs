@@ -6,21 +6,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cfgserver::cluster::consensus::{LeaderApi, Leadership};
-use cfgserver::core::api::NodeStatus;
-use cfgserver::core::conversations::OrderLinks;
-use cfgserver::core::detection::{Judgement, Vote, VoteReport};
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::model::Setting;
-use cfgserver::core::model::{
+use cfgserver_failover::detection::{Judgement, Vote, VoteReport};
+use cfgserver_failover::planner::Order;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_leader::conversations::OrderLinks;
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::{
     Address, Aof, Copied, EventKind, Facts, GroupName, Lineage, LinkState, Loaded, MemorySizes, Node, NodeId,
-    ReplicaLine, RequestCounts, Revision, Role, RunId, ServerRelease, Term, Verdict,
+    ReplicaLine, RequestCounts, Revision, Role, RunId, ServerRelease, Setting, Term, Verdict,
 };
-use cfgserver::core::state::{self, Command, Entry, SharedSetting, State};
-use cfgserver::node::board::{Board, Change};
-use cfgserver::node::leader::{LeaderParts, LeaderService};
-use cfgserver::platform::clock::Clock;
-use cfgserver::platform::tasks::Tasks;
+use cfgserver_node::board::{Board, Change};
+use cfgserver_node::leader::{LeaderParts, LeaderService};
+use cfgserver_raft::consensus::{LeaderApi, Leadership};
+use cfgserver_state::{Command, Entry, SharedSetting, State};
 use tokio::sync::watch;
 
 use super::ports::{Dns, Links, Log};
@@ -246,7 +245,7 @@ impl TestedLeader {
 
     /// Every node understands all commands.
     pub(super) fn raise(&self) {
-        let level = cfgserver::core::state::LEVEL;
+        let level = cfgserver_state::LEVEL;
         self.shared.apply(&Command::Raise { level });
     }
 
@@ -344,10 +343,10 @@ impl TestedLeader {
 }
 
 impl Shared {
-    pub(super) fn apply(&self, command: &Command) -> (state::Outcome, Revision) {
+    pub(super) fn apply(&self, command: &Command) -> (cfgserver_state::Outcome, Revision) {
         let mut state = lock(&self.state);
         let entry = Entry::new(command.clone(), self.clock.wall());
-        let applied = state::apply(&mut state, &entry);
+        let applied = cfgserver_state::apply(&mut state, &entry);
         lock(&self.events).extend(applied.events.into_iter().map(|event| event.kind));
         self.board.publish_state(Arc::new(state.clone()));
         (applied.outcome, state.revision())

@@ -1,8 +1,8 @@
 //! Host names: MONITOR, and an instance that is found elsewhere.
 
-use cfgserver::core::api::{Monitoring, WriteError, WriteReply};
-use cfgserver::core::model::{HostName, Setting};
-use cfgserver::core::state::{Command, Outcome, Rejection, SharedSetting};
+use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_model::{HostName, Setting};
+use cfgserver_state::{Command, Outcome, Rejection, SharedSetting};
 
 use super::fakes::{TestedLeader, address};
 use super::name;

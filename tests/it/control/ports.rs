@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver::cluster::consensus::Leadership;
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::conversations::{
+use cfgserver_failover::planner::Order;
+use cfgserver_leader::conversations::{
     InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
 };
-use cfgserver::core::failover_planner::Order;
-use cfgserver::core::leadership::Others;
-use cfgserver::core::model::{Address, By, Facts, GroupName, HostName, InstanceLogin, NodeId, RunId, Setting, Term};
-use cfgserver::core::resp::{Reply, request};
-use cfgserver::core::state::Command;
-use cfgserver::node::leader::{Names, Proposals};
+use cfgserver_leader::leadership::Others;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Address, By, Facts, GroupName, HostName, InstanceLogin, NodeId, RunId, Setting, Term};
+use cfgserver_node::leader::{Names, Proposals};
+use cfgserver_raft::consensus::Leadership;
+use cfgserver_state::Command;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 

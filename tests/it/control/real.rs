@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use cfgserver::core::api::WriteError;
-use cfgserver::core::detection::{VoteAck, VoteReport};
-use cfgserver::core::failover_planner::FailoverOptions;
-use cfgserver::core::model::{Event, GroupName, MyId, NodeId, Term};
-use cfgserver::node::leader::RedisLinks;
-use cfgserver::node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
-use cfgserver::platform::tls::Tls;
-use cfgserver::redis::{Answer, ConnectionLender, Link, request};
+use cfgserver_failover::detection::{VoteAck, VoteReport};
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_io::tls::Tls;
+use cfgserver_leader::messages::WriteError;
+use cfgserver_model::{Event, GroupName, MyId, NodeId, Term};
+use cfgserver_node::leader::RedisLinks;
+use cfgserver_node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
+use cfgserver_redis::{Answer, ConnectionLender, Link, request};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 

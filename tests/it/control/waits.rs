@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cfgserver::core::state::State;
+use cfgserver_state::State;
 
 use super::fakes::{TestedLeader, address};
 

@@ -1,8 +1,9 @@
 //! `cfgserver failover` beside real Redis.
 
+use cfgserver_test_support::{FAILOVER, Lab, SOON, wait_until};
+
 use super::drained::run;
 use super::scene;
-use crate::world::{FAILOVER, Lab, SOON, wait_until};
 
 #[test]
 fn an_operator_moves_a_primary_and_is_asked_where_writes_may_be_lost() {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::writer::{Writer, lost};
-use crate::agent::Agent;
-use crate::world::{
+use cfgserver_test_support::{
     Cluster, FAILOVER, Group, Lab, Node, Redis, SOON, cfgserver, has_program, now, number_from_environment, shown,
     wait_until,
 };
+
+use super::writer::{Writer, lost};
+use crate::agent::Agent;
 
 const HOSTS: [&str; 2] = ["127.0.0.2", "127.0.0.3"];
 const DOWN_AFTER_MS: u64 = 5_000;

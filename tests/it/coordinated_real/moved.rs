@@ -5,11 +5,13 @@ mod many;
 
 use std::time::Duration;
 
+use cfgserver_test_support::{
+    Cluster, FAILOVER, Group, Lab, Redis, Value, bench_limit, number_from_environment, wait_until,
+};
+use copies::CopyWatch;
+
 use super::drained::{group, monitor, proxies, run, start};
 use super::writer::{Writer, Written, lost};
-use crate::world::{Cluster, FAILOVER, Group, Lab, Redis, Value, bench_limit, number_from_environment, wait_until};
-
-use copies::CopyWatch;
 
 const NEW_HOSTS: [&str; 2] = ["127.0.0.4", "127.0.0.5"];
 const OLD_HOSTS: [&str; 2] = ["127.0.0.2", "127.0.0.3"];

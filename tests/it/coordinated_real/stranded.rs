@@ -1,11 +1,11 @@
 //! What is lost in the middle of a switch: the candidate, after the old primary stepped down for it; or the target of the
 //! primary's own FAILOVER.
 
-use cfgserver::testing::fail_points::FailPoint;
+use cfgserver_io::testing::fail_points::FailPoint;
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, wait_until};
 
 use super::writer::{Writer, lost};
 use super::{ABORTS, DOWN_AFTER_MS, scene, takes_writes_at_once};
-use crate::world::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, wait_until};
 
 /// Nobody is a primary in that moment, and whoever knows it is gone too.
 #[test]

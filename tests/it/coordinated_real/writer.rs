@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::world::{Client, FAILOVER, Value, now, wait_until};
+use cfgserver_test_support::{Client, FAILOVER, Value, now, wait_until};
 
 /// Writes that a connection has on their way at the same time.
 pub(super) const PIPELINE: usize = 4;

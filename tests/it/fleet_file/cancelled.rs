@@ -1,9 +1,9 @@
 //! What a file does not begin by itself: splits that an operator has cancelled, and rings that are older than those of proxies.
 
-use cfgserver::core::fleet::{FleetPlanLine, FleetRequest};
-use cfgserver::core::pools::PoolName;
-use cfgserver::core::state::{Command, MembersChange, PlannedWorkChange};
-use cfgserver::tools::fleet_file::{Detail, show_plan};
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan};
+use cfgserver_leader::fleet::{FleetPlanLine, FleetRequest};
+use cfgserver_model::pools::PoolName;
+use cfgserver_state::{Command, MembersChange, PlannedWorkChange};
 
 use super::plans::{Cluster, request};
 

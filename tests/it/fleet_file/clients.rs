@@ -1,9 +1,9 @@
 //! The clients of a pool: in the file, in a plan, and in an exported file.
 
-use cfgserver::core::pools::PoolName;
-use cfgserver::core::proxies::{ClientLists, ring_id};
-use cfgserver::core::state::{Happened, ObjectKind};
-use cfgserver::tools::fleet_file::{Detail, parse, show_plan, to_toml, update};
+use cfgserver_cli::tools::fleet_file::{Detail, parse, show_plan, to_toml, update};
+use cfgserver_model::pools::PoolName;
+use cfgserver_state::proxies::{ClientLists, ring_id};
+use cfgserver_state::{Happened, ObjectKind};
 
 use super::plans::{Cluster, FLEET, request};
 use super::{good, lines, read, source};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use cfgserver::core::model::{GroupName, Setting};
-use cfgserver::core::ring::{Distribution, KeyHash};
-use cfgserver::tools::fleet_file::{options, parse, to_toml};
+use cfgserver_cli::tools::fleet_file::{options, parse, to_toml};
+use cfgserver_model::ring::{Distribution, KeyHash};
+use cfgserver_model::{GroupName, Setting};
 
 use super::{good, lines, read, source};
 

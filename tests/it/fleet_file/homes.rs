@@ -1,7 +1,7 @@
 //! The home of a pool: a key of the file that moves nothing by itself, and is no news for proxies.
 
-use cfgserver::core::fleet::present;
-use cfgserver::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_leader::fleet::present;
 
 use super::good;
 use super::plans::{Cluster, FLEET, request};

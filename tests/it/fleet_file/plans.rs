@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::detection::AskError;
-use cfgserver::core::fleet::{
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan, show_refusal};
+use cfgserver_failover::detection::AskError;
+use cfgserver_leader::fleet::{
     FleetPlan, FleetPlanLine, FleetRequest, GroupSample, InstanceFacts, SeenSentinels, Surroundings, plan,
 };
-use cfgserver::core::model::{Address, ClusterId, Facts, GroupName, Member, RunId, ServerRelease, Setting, Timestamp};
-use cfgserver::core::planned_work::{GroupData, NewcomerInfo};
-use cfgserver::core::pools::PoolName;
-use cfgserver::core::proxies::ClientLists;
-use cfgserver::core::state::{
+use cfgserver_leader::planned_work::{GroupData, NewcomerInfo};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{Address, ClusterId, Facts, GroupName, Member, RunId, ServerRelease, Setting, Timestamp};
+use cfgserver_state::proxies::ClientLists;
+use cfgserver_state::{
     Command, Entry, FleetChange, LEVEL, MembersChange, NewMembers, Outcome, PlannedWorkChange, State, apply,
 };
-use cfgserver::tools::fleet_file::{Detail, show_plan, show_refusal};
 
 use super::good;
 
@@ -155,7 +155,7 @@ fn empty(address: Address) -> Facts {
     // Forty hex digits, as every run id has.
     let run_id = address.to_string().replace(['.', ':'], "a");
     let info = format!("run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\nrole:master\r\nmaster_repl_offset:0\r\n");
-    cfgserver::core::detection::parse_info(info.as_bytes()).unwrap()
+    cfgserver_failover::detection::parse_info(info.as_bytes()).unwrap()
 }
 
 pub(super) fn request(text: &str) -> FleetRequest {

@@ -1,8 +1,8 @@
 //! The requests per second from which on a pool needs attention: a key of the file like others, but no news for proxies.
 
-use cfgserver::core::fleet::{FleetRequest, present};
-use cfgserver::core::state::ObjectKind;
-use cfgserver::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_leader::fleet::{FleetRequest, present};
+use cfgserver_state::ObjectKind;
 
 use super::good;
 use super::plans::{Cluster, FLEET, request};

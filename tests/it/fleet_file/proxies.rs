@@ -1,10 +1,10 @@
 //! `import --format toml`: pools from the files of proxies.
 
-use cfgserver::core::fleet::{Fleet, FleetGroup};
-use cfgserver::core::model::GroupName;
-use cfgserver::core::pools::PoolName;
-use cfgserver::tools::fleet_file::{Imported, Known, ProxyFile, import, to_toml};
-use cfgserver::tools::proxy_file::read_pools;
+use cfgserver_agent::proxy_file::read_pools;
+use cfgserver_cli::tools::fleet_file::{Imported, Known, ProxyFile, import, to_toml};
+use cfgserver_leader::fleet::{Fleet, FleetGroup};
+use cfgserver_model::GroupName;
+use cfgserver_model::pools::PoolName;
 
 use super::good;
 
@@ -50,7 +50,7 @@ fn known() -> Known {
 fn servers(imported: &Imported, pool: &str) -> Vec<String> {
     let pool = &imported.fleet.pools[&PoolName::new(pool).unwrap()];
     let server =
-        |server: &cfgserver::core::pools::PoolServer| format!("{} {} {}", server.name, server.weight, server.group);
+        |server: &cfgserver_model::pools::PoolServer| format!("{} {} {}", server.name, server.weight, server.group);
     pool.servers.iter().map(server).collect()
 }
 

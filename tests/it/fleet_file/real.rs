@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
-use crate::world::{Client, Cluster, Group, Lab, Node, Redis, SOON, Value, cfgserver, shown, wait_until};
+use cfgserver_test_support::{Client, Cluster, Group, Lab, Node, Redis, SOON, Value, cfgserver, shown, wait_until};
 
 struct Operator<'a> {
     lab: &'a Lab,

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver::core::fleet::InstanceFacts;
-use cfgserver::core::rollout::SeenSettings;
-use cfgserver::core::state::{Command, FleetChange, RolloutNews, RolloutStage};
-use cfgserver::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_leader::fleet::InstanceFacts;
+use cfgserver_leader::rollout::SeenSettings;
+use cfgserver_state::{Command, FleetChange, RolloutNews, RolloutStage};
 
 use super::plans::{Cluster, request};
 use super::{good, lines, read};

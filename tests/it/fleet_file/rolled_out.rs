@@ -2,9 +2,8 @@
 
 use std::fs;
 
-use cfgserver::core::redis_settings::{Kind, TABLE, check};
-
-use crate::world::{Cluster, Group, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
+use cfgserver_model::redis_settings::{Kind, TABLE, check};
+use cfgserver_test_support::{Cluster, Group, Lab, Node, Redis, SOON, cfgserver, shown, wait_until};
 
 /// Applies a file, and gives the exit code and everything that was printed.
 fn run(lab: &Lab, node: &Node, command: &[&str], text: &str) -> (i32, String) {

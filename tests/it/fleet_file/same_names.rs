@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::detection::parse_info;
-use cfgserver::core::fleet::{Fleet, FleetGroup};
-use cfgserver::core::model::{Address, GroupName};
-use cfgserver::core::pools::{PoolConfig, PoolName};
-use cfgserver::tools::fleet_file::{Asked, Imported, Known, ProxyFile, import};
-use cfgserver::tools::proxy_file::read_pools;
+use cfgserver_agent::proxy_file::read_pools;
+use cfgserver_cli::tools::fleet_file::{Asked, Imported, Known, ProxyFile, import};
+use cfgserver_failover::detection::parse_info;
+use cfgserver_leader::fleet::{Fleet, FleetGroup};
+use cfgserver_model::pools::{PoolConfig, PoolName};
+use cfgserver_model::{Address, GroupName};
 
 const NORTH: &str = "10.1.0.1:6379";
 const SOUTH: &str = "10.2.0.1:6379";

@@ -1,9 +1,9 @@
 //! Groups that Sentinels of others watch when a file is applied.
 
-use cfgserver::core::fleet::{FleetRequest, SeenSentinels, present};
-use cfgserver::core::model::{GroupName, Mode, Setting};
-use cfgserver::core::state::{Command, FleetChange};
-use cfgserver::tools::fleet_file::{Detail, show_other_modes, show_plan};
+use cfgserver_cli::tools::fleet_file::{Detail, show_other_modes, show_plan};
+use cfgserver_leader::fleet::{FleetRequest, SeenSentinels, present};
+use cfgserver_model::{GroupName, Mode, Setting};
+use cfgserver_state::{Command, FleetChange};
 
 use super::plans::{Cluster, FLEET, request};
 

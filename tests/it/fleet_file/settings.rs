@@ -1,14 +1,14 @@
 //! Settings that groups inherit, and own ones: what a plan shows, and what becomes of changes by hand.
 
-use cfgserver::core::fleet::{Fleet, FleetRequest, present};
-use cfgserver::core::model::{GroupName, Setting};
-use cfgserver::core::pools::PoolName;
-use cfgserver::core::state::{Command, FleetChange, Source};
-use cfgserver::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan, to_toml};
+use cfgserver_leader::fleet::{Fleet, FleetRequest, present};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{GroupName, Setting};
+use cfgserver_state::testing::nodes;
+use cfgserver_state::{Command, FleetChange, Source};
 
 use super::good;
 use super::plans::{Cluster, FLEET, request};
-use crate::machine::settings::nodes;
 
 fn shown(cluster: &Cluster, request: &FleetRequest) -> String {
     let (plan, _) = cluster.plan(request);
@@ -78,7 +78,7 @@ fn a_pool_passes_its_settings_on_and_a_group_has_the_last_word() {
     );
     let group = cluster.state.group_named("sigma-server002").unwrap();
     let source = |name: &str| {
-        let row = cfgserver::core::settings::find(name.as_bytes()).unwrap();
+        let row = cfgserver_model::settings::find(name.as_bytes()).unwrap();
         cluster.state.source(group, row).to_string()
     };
     assert_eq!(source("down-after-milliseconds"), "own");

@@ -1,11 +1,11 @@
 //! Plans in which servers get groups of their own, with their keys; and what speaks against that.
 
 use bytes::Bytes;
-use cfgserver::core::fleet::{FleetPlanLine, FleetRequest, GroupSample};
-use cfgserver::core::model::{Address, GroupName, Member, RunId, ServerRelease};
-use cfgserver::core::pools::PoolName;
-use cfgserver::core::state::Command;
-use cfgserver::tools::fleet_file::{Detail, show_plan};
+use cfgserver_cli::tools::fleet_file::{Detail, show_plan};
+use cfgserver_leader::fleet::{FleetPlanLine, FleetRequest, GroupSample};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{Address, GroupName, Member, RunId, ServerRelease};
+use cfgserver_state::Command;
 
 use super::plans::{Cluster, request};
 

@@ -2,9 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use cfgserver_test_support::{Lab, Node, Redis, SOON, cfgserver, wait_until};
+
 use super::{import, said, shown, text};
 use crate::import::sentinel::Sentinel;
-use crate::world::{Lab, Node, Redis, SOON, cfgserver, wait_until};
 
 #[test]
 fn a_command_line_that_cannot_be_understood_ends_with_64() {

@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
+use cfgserver_test_support::{Lab, Node, cfgserver};
+
 use super::{import, said, shown, text};
-use crate::world::{Lab, Node, cfgserver};
 
 /// A node that runs scripts.
 fn node(world: &Lab) -> Node {

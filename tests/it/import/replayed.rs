@@ -1,9 +1,9 @@
 //! Plans carried out on the real state machine: what was done is not done again.
 
 use bytes::{Bytes, BytesMut};
-use cfgserver::core::model::Mode;
-use cfgserver::core::resp::{AnswerDecoder, AnswerLimits, Reply, Request};
-use cfgserver::tools::import::{ClusterState, ImportChange, ImportOptions, ImportPlan, Source, export, parse_conf};
+use cfgserver_cli::tools::import::{ClusterState, ImportChange, ImportOptions, ImportPlan, Source, export, parse_conf};
+use cfgserver_model::Mode;
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, Request};
 use proptest::prelude::*;
 
 use crate::transcripts::world::TranscriptNode;

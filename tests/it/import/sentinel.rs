@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::world::{Client, Lab, Process, SOON, Value, wait_until};
+use cfgserver_test_support::{Client, Lab, Process, SOON, Value, wait_until};
 
 /// One Sentinel; its file is its memory.
 pub(super) struct Sentinel {

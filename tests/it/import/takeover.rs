@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, cfgserver, holds_for, wait_until};
+
 use super::sentinel::Sentinel;
 use super::{import, said, shown, text};
-use crate::world::{Cluster, FAILOVER, Group, Lab, SOON, Subscriber, cfgserver, holds_for, wait_until};
 
 const NAME: &str = "orders-1";
 /// Sentinels repeat a split election after ten seconds, and demote a former primary only after some eight.
@@ -175,7 +176,7 @@ impl Scene {
 
     fn mode(&self) -> Vec<String> {
         let master = |port: u16| {
-            crate::world::Client::connect(port)
+            cfgserver_test_support::Client::connect(port)
                 .unwrap()
                 .call(&["SENTINEL", "MASTER", NAME])
         };
@@ -280,7 +281,7 @@ fn three_sentinels_are_replaced_without_an_outage_and_come_back() {
 
 /// The primary that the Sentinels moved to.
 fn wait_other(scene: &Scene, old: u16) -> u16 {
-    crate::world::wait_for("the Sentinels have moved", TURNED, || {
+    cfgserver_test_support::wait_for("the Sentinels have moved", TURNED, || {
         let told: Vec<u16> = scene.sentinels.iter().map(|one| one.primary_of(NAME)).collect();
         (told[0] != old && told.iter().all(|port| *port == told[0])).then_some(told[0])
     })

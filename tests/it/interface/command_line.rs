@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use cfgserver_test_support::{Lab, shown};
+
 use super::facts::{Facts, name};
 use super::sandbox::Sandbox;
 use super::snapshot::Snapshots;
-use crate::world::{Lab, shown};
 
 const PROGRAM: &str = "cfgserver";
 

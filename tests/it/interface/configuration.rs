@@ -4,11 +4,12 @@
 
 use std::process::Output;
 
+use cfgserver_test_support::certificates::Authority;
+use cfgserver_test_support::{Lab, Node, NodeOptions};
+
 use super::facts::Facts;
 use super::sandbox::Sandbox;
 use super::snapshot::Snapshots;
-use crate::world::certificates::Authority;
-use crate::world::{Lab, Node, NodeOptions};
 
 /// A kind of file, and a command that reads it from `sample.toml`.
 struct Format {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use cfgserver_test_support::{Lab, Node, shown};
+
 use super::command_line::entries;
 use super::facts::Facts;
 use super::sandbox::Sandbox;
 use super::snapshot::Snapshots;
-use crate::world::{Lab, Node, shown};
 
 /// Commands with the variables to try. Each names its peers or fails before it connects, so none uses the default address.
 const PROBES: &[(&str, &[&str])] = &[

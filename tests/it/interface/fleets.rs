@@ -2,8 +2,9 @@
 //!
 //! Every release is probed on the same fleet. A feature that older releases cannot set up needs a scenario of its own.
 
+use cfgserver_test_support::{FAILOVER, Lab, Redis, has_program, wait_until};
+
 use super::session::{Daemon, Session};
-use crate::world::{FAILOVER, Lab, Redis, has_program, wait_until};
 
 const EAST: &str = "127.0.0.2";
 const WEST: &str = "127.0.0.3";

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use crate::world::{Lab, cfgserver};
+use cfgserver_test_support::{Lab, cfgserver};
 
 pub(super) struct Sandbox<'a> {
     pub(super) lab: &'a Lab,

@@ -8,11 +8,12 @@ use std::net::TcpStream;
 use std::thread::sleep;
 use std::time::Duration;
 
+use cfgserver_test_support::{FAILOVER, Lab, Node, NodeOptions, Process, Redis, SOON, now, wait_until};
+
 use super::documents::{add_json, add_metrics};
 use super::facts::Facts;
 use super::sandbox::Sandbox;
 use super::snapshot::Snapshots;
-use crate::world::{FAILOVER, Lab, Node, NodeOptions, Process, Redis, SOON, now, wait_until};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
 /// The test has already failed by then; further breaks should not cost a full timeout each.

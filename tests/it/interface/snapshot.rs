@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use cfgserver_test_support::{cfgserver, shown};
+
 use super::ACCEPTED;
 use super::facts::Facts;
-use crate::world::{cfgserver, shown};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/interface/snapshots");
 

@@ -7,7 +7,7 @@ mod writers;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::world::{FAILOVER, Lab, SOON, release, wait_until};
+use cfgserver_test_support::{FAILOVER, Lab, SOON, release, wait_until};
 use regions::{BJ, NJ, Regions};
 use writers::Writers;
 

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{FAILOVER, Lab, Node, Redis, SOON, bench_limit, cfgserver, now, shown, wait_until};
+
 use super::{EAST, GROUP, Keeper, WEST, fleet_of_two};
 use crate::status::real::start;
-use crate::world::{FAILOVER, Lab, Node, Redis, SOON, bench_limit, cfgserver, now, shown, wait_until};
 
 /// With this setting, a shutdown completes within a test only if the keeper acknowledges it.
 const WAITS_FOR_REPLICAS: &str = "shutdown-timeout 3600";

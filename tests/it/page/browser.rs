@@ -4,9 +4,8 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
+use cfgserver_test_support::{Lab, Process, SOON, has_program, wait_until};
 use serde_json::{Value as Json, json};
-
-use crate::world::{Lab, Process, SOON, has_program, wait_until};
 
 /// A browser with one tab. It ends with the test.
 pub(super) struct Browser {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, Process, cfgserver, now, shown, wait_until};
+
 use super::browser::Browser;
-use crate::world::{Cluster, FAILOVER, Lab, Node, Process, cfgserver, now, shown, wait_until};
 
 /// The page draws in timers. This times each together with the layout that it causes, and notes whether the map was drawn first in it.
 const WATCH: &str = "

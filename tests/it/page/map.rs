@@ -1,10 +1,10 @@
 //! The map, the load and the commands of the page, on a fleet with two regions.
 
+use cfgserver_test_support::{Cluster, FAILOVER, Folders, Lab, Node, Redis, cfgserver, now, shown, wait_until};
 use serde_json::json;
 
 use super::browser::Browser;
 use crate::status::real::start;
-use crate::world::{Cluster, FAILOVER, Folders, Lab, Node, Redis, cfgserver, now, shown, wait_until};
 
 const HOSTS: [&str; 4] = ["127.0.1.7", "127.0.1.8", "127.0.2.7", "127.0.2.8"];
 const ESCAPE: &str = "\u{e00c}";
@@ -158,7 +158,7 @@ pub(super) fn commands_work(browser: &Browser) {
     for line in lines.as_array().unwrap() {
         let script = format!("cfgserver() {{ \"$0\" \"$@\"; }}; {}", line.as_str().unwrap());
         let output = std::process::Command::new("sh")
-            .args(["-c", &script, &crate::world::program()])
+            .args(["-c", &script, &cfgserver_test_support::program()])
             .output();
         let (code, text) = shown(&output.unwrap());
         assert!([0, 2].contains(&code), "{line}: {text}");

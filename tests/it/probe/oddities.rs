@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use cfgserver::core::api::{NodeStatus, RaftRole};
-use cfgserver::core::detection::Judgement;
-use cfgserver::core::model::{EventKind, Role, RunId, Setting, Sighting, Verdict};
-use cfgserver::redis::{Link, request};
+use cfgserver_failover::detection::Judgement;
+use cfgserver_leader::messages::{NodeStatus, RaftRole};
+use cfgserver_model::{EventKind, Role, RunId, Setting, Sighting, Verdict};
+use cfgserver_redis::{Link, request};
 
 use super::ProbedGroup;
 use crate::fake_redis::{Deed, FakeRedis, healthy, info};

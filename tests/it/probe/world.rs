@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver::core::api::{NodeStatus, WriteError};
-use cfgserver::core::detection::{Judgement, Vote, VoteAck, VoteReport};
-use cfgserver::core::model::{
+use cfgserver_failover::detection::{Judgement, Vote, VoteAck, VoteReport};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::tls::Tls;
+use cfgserver_leader::messages::{NodeStatus, WriteError};
+use cfgserver_model::{
     Address, Event, EventKind, Facts, GroupId, GroupName, Instant, MyId, NodeId, Setting, Sighting, Sightings, Term,
     Verdict,
 };
-use cfgserver::core::state::{Command, Entry, MemberFacts, Outcome, State, apply};
-use cfgserver::node::board::Board;
-use cfgserver::node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
-use cfgserver::platform::clock::Clock;
-use cfgserver::platform::tasks::Tasks;
-use cfgserver::platform::tls::Tls;
+use cfgserver_node::board::Board;
+use cfgserver_node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
+use cfgserver_state::{Command, Entry, MemberFacts, Outcome, State, apply};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 

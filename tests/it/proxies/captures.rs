@@ -39,10 +39,10 @@ mod script;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::bdrp::Bdrp;
-use super::double::{Action, Double};
-use super::netease::Netease;
-use super::reply::NO_RESP;
+use cfgserver_test_support::proxies::bdrp::Bdrp;
+use cfgserver_test_support::proxies::double::{Action, Double};
+use cfgserver_test_support::proxies::netease::Netease;
+use cfgserver_test_support::proxies::reply::NO_RESP;
 use script::{Case, Kind, Line, Proxy};
 
 /// A proxy of a script.

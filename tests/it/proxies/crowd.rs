@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use cfgserver_test_support::cluster::set;
+use cfgserver_test_support::{Client, Cluster, FAILOVER, Group, Lab, Redis, is_long_run, now, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::driver::Proxy;
 use super::history::{Cause, Happening};
 use super::stage::{HEARTBEAT_MS, Stage};
-use crate::world::cluster::set;
-use crate::world::{Client, Cluster, FAILOVER, Group, Lab, Redis, is_long_run, now, wait_until};
 
 /// How much there is of everything.
 struct Size {

@@ -14,16 +14,16 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use cfgserver_test_support::now;
+use cfgserver_test_support::proxies::double::{Action, Double};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::double::{Action, Double};
 use super::history::{Cause, Entry, Happening, History};
 use super::roles::Roles;
-use crate::world::now;
 
 const READ_BYTES: usize = 4096;
 /// How soon after its accept a server's close is one at once.

@@ -1,10 +1,11 @@
 //! The port for old proxies, on nodes whose default port is a plain Sentinel's.
 
+use cfgserver_test_support::{Cluster, Lab, SOON, now, wait_until};
+
 use super::history::{Cause, Happening};
 use super::scenarios_foreign::{Foreign, is_foreign_message, on_ipv6};
 use super::scenarios_nodes::kill_and_restart;
 use super::stage::{CALM_MS, Stage};
-use crate::world::{Cluster, Lab, SOON, now, wait_until};
 
 const NAMES: [&str; 2] = ["pool-shard1", "pool-a-b-c"];
 const SHORT_HEARTBEAT_MS: u64 = 200;

@@ -1,10 +1,11 @@
 //! Groups in the same fleet that these proxies do not serve, and names that come back.
 
+use cfgserver_test_support::cluster::set;
+use cfgserver_test_support::{Group, Lab, Node, Redis, SOON, is_long_run, now, wait_until};
+
 use super::driver::Proxy;
 use super::history::{Cause, Happening};
 use super::stage::{CALM_MS, Stage};
-use crate::world::cluster::set;
-use crate::world::{Group, Lab, Node, Redis, SOON, is_long_run, now, wait_until};
 
 const NAMES: [&str; 2] = ["pool-shard1", "pool-a-b-c"];
 const SHORT_HEARTBEAT_MS: u64 = 200;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{FAILOVER, Lab, holds_for, now, wait_for, wait_until};
+
 use super::driver::Proxy;
 use super::history::{Cause, Happening};
 use super::stage::Stage;
-use crate::world::{FAILOVER, Lab, holds_for, now, wait_for, wait_until};
 
 const NAMES: [&str; 2] = ["pool-one", "pool-two"];
 const SHORT_HEARTBEAT_MS: u64 = 200;

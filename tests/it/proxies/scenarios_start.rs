@@ -1,8 +1,9 @@
 //! How proxies start, and come back.
 
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, now, wait_until};
+
 use super::history::{Cause, Happening};
 use super::stage::{CALM_MS, HEARTBEAT_MS, RETRY_MS, Stage};
-use crate::world::{Cluster, FAILOVER, Group, Lab, now, wait_until};
 
 /// Names as both kinds of proxy can have them; the second is cut at its first dash.
 const NAMES: [&str; 2] = ["pool-one", "pool-a-b-c"];

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::cluster::set;
+use cfgserver_test_support::{Lab, SOON, now, wait_until};
 use tokio::sync::watch;
 
 use super::history::{Cause, Happening};
 use super::stage::{CALM_MS, HEARTBEAT_MS, Stage, port_of};
-use crate::world::cluster::set;
-use crate::world::{Lab, SOON, now, wait_until};
 
 const NAMES: [&str; 2] = ["pool-one", "pool-two"];
 const DOWN_AFTER_MS: u64 = 1_000;

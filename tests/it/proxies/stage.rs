@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use cfgserver_test_support::proxies::bdrp::Bdrp;
+use cfgserver_test_support::proxies::netease::Netease;
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, now, wait_for, wait_until};
 use tokio::sync::watch;
 
-use super::bdrp::Bdrp;
 use super::driver::{Driver, Plan, Proxy};
 use super::history::{Cause, Happening};
-use super::netease::Netease;
-use crate::world::{Cluster, FAILOVER, Group, Lab, Node, SOON, Subscriber, now, wait_for, wait_until};
 
 /// From the event at the first plain subscriber to the move of the last proxy, at most.
 const MOVE: Duration = Duration::from_secs(5);

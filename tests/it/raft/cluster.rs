@@ -5,21 +5,20 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use cfgserver::cluster::consensus::{
+use cfgserver_io::clock::Clock;
+use cfgserver_io::net::{self, Listener, Stream};
+use cfgserver_io::tasks::Tasks;
+use cfgserver_leader::messages::{AdminRequest, NodeStatus, Write, WriteError, WriteReply};
+use cfgserver_model::resp::{Decoder, Limits};
+use cfgserver_model::{Address, Event, GroupName, NodeId};
+use cfgserver_raft::consensus::{
     self, ApplySink, Failure, Formation, Handle, Leadership, StartError, StartOptions, Tuning,
 };
-use cfgserver::cluster::peers::{Acceptor, Secret};
-use cfgserver::cluster::storage::Store;
-use cfgserver::core::api::{AdminRequest, NodeStatus, Write, WriteError, WriteReply};
-use cfgserver::core::model::{Address, Event, GroupName, NodeId};
-use cfgserver::core::resp::{Decoder, Limits};
-use cfgserver::core::state::{Command, Outcome, State};
-use cfgserver::platform::clock::Clock;
-use cfgserver::platform::net::{self, Listener, Stream};
-use cfgserver::platform::tasks::Tasks;
+use cfgserver_raft::peers::{Acceptor, Secret};
+use cfgserver_raft::storage::Store;
+use cfgserver_raft::storage::memory::MemoryStore;
+use cfgserver_state::{Command, Outcome, State};
 use tokio::io::AsyncReadExt;
-
-use crate::memory_store::MemoryStore;
 
 /// Nothing here takes this long on the slowest machine.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -109,7 +108,7 @@ pub(super) struct TestNode {
 
 /// A port that a node will listen on: kept open until then.
 pub(super) fn reserve() -> (Listener, String) {
-    let listener = net::listen(([127, 0, 0, 1], crate::world::reserved_port()).into()).unwrap();
+    let listener = net::listen(([127, 0, 0, 1], cfgserver_test_support::reserved_port()).into()).unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)
 }

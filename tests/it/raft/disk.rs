@@ -6,16 +6,15 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use cfgserver::cluster::consensus::{Failure, Formation};
-use cfgserver::cluster::storage::{Meta, RocksStore, Store};
-use cfgserver::core::api::AdminRequest;
-use cfgserver::core::state::State;
-
-use crate::archives;
-use crate::golden::{Book, updates_expected};
-use crate::world::{FAILOVER, Lab, Node, NodeOptions, SOON, wait_until};
+use cfgserver_leader::messages::AdminRequest;
+use cfgserver_raft::consensus::{Failure, Formation};
+use cfgserver_raft::storage::{Meta, RocksStore, Store};
+use cfgserver_state::State;
+use cfgserver_test_support::golden::{Book, updates_expected};
+use cfgserver_test_support::{FAILOVER, Lab, Node, NodeOptions, SOON, wait_until};
 
 use super::cluster::{Plan, TestNode, listen_again, reserve, until_true};
+use crate::archives;
 
 fn plan(dir: &Path) -> Plan {
     let mut plan = Plan::new(1, Formation::Alone);

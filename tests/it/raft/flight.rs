@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver::cluster::consensus::Formation;
-use cfgserver::cluster::storage::Store;
-use cfgserver::core::api::AdminRequest;
-use cfgserver::core::model::NodeId;
-use cfgserver::platform::net::{self, Listener, Stream};
+use cfgserver_io::net::{self, Listener, Stream};
+use cfgserver_leader::messages::AdminRequest;
+use cfgserver_model::NodeId;
+use cfgserver_raft::consensus::Formation;
+use cfgserver_raft::storage::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::cluster::{Plan, TestNode, formed, leader, listen_again, reserve, until, until_true};

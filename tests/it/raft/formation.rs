@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::cluster::consensus::{Failure, Formation, StartError};
-use cfgserver::core::api::{AdminRequest, WriteError};
-use cfgserver::core::model::NodeId;
+use cfgserver_leader::messages::{AdminRequest, WriteError};
+use cfgserver_model::NodeId;
+use cfgserver_raft::consensus::{Failure, Formation, StartError};
+use cfgserver_raft::storage::memory::MemoryStore;
 
 use super::cluster::{Plan, TestNode, formed, leader, listen_again, reserve, three, until_true};
-use crate::memory_store::MemoryStore;
 
 fn peers(nodes: &[(NodeId, &str)]) -> Formation {
     Formation::Peers(nodes.iter().map(|(id, address)| (*id, (*address).to_owned())).collect())

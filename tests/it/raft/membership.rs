@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use cfgserver::cluster::consensus::{Failure, Formation, LeaderApi, Working};
-use cfgserver::core::api::{AdminRequest, Monitoring, WriteError, WriteReply};
-use cfgserver::core::detection::{VoteAck, VoteReport};
-use cfgserver::core::failover_planner::FailoverOptions;
-use cfgserver::core::fleet::FleetRequest;
-use cfgserver::core::keepers::KeeperRequest;
-use cfgserver::core::model::{By, GroupName, NodeId};
-use cfgserver::core::planned_work::PlannedRequest;
-use cfgserver::core::proxies::ProxyRequest;
-use cfgserver::core::rollout::SettingsQuery;
+use cfgserver_failover::detection::{VoteAck, VoteReport};
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_leader::fleet::FleetRequest;
+use cfgserver_leader::messages::{AdminRequest, Monitoring, WriteError, WriteReply};
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_leader::rollout::SettingsQuery;
+use cfgserver_model::{By, GroupName, NodeId};
+use cfgserver_raft::consensus::{Failure, Formation, LeaderApi, Working};
+use cfgserver_raft::storage::memory::MemoryStore;
+use cfgserver_state::keepers::KeeperRequest;
+use cfgserver_state::proxies::ProxyRequest;
 
 use super::cluster::{Plan, TestNode, leader, listen_again, reserve, three, until_true};
-use crate::memory_store::MemoryStore;
 
 /// Starts a node that waits, and has `through` add it.
 async fn add(through: &TestNode, id: NodeId) -> TestNode {

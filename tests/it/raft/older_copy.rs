@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use cfgserver::cluster::consensus::Failure;
-use cfgserver::cluster::storage::{Meta, Store};
+use cfgserver_raft::consensus::Failure;
+use cfgserver_raft::storage::memory::MemoryStore;
+use cfgserver_raft::storage::{Meta, Store};
 
 use super::cluster::{TestNode, leader, listen_again, three, until_true};
-use crate::memory_store::MemoryStore;
 
 /// The disk as it is now.
 fn copy(store: &dyn Store) -> Arc<dyn Store> {
@@ -18,7 +18,7 @@ fn copy(store: &dyn Store) -> Arc<dyn Store> {
             copy.put(key, value).unwrap();
         }
     }
-    let record = |(key, value)| cfgserver::core::state::Record {
+    let record = |(key, value)| cfgserver_state::Record {
         key,
         value: Some(value),
     };

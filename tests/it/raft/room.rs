@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use cfgserver::cluster::storage::Room;
-use cfgserver::core::api::{Write, WriteError};
+use cfgserver_leader::messages::{Write, WriteError};
+use cfgserver_raft::storage::Room;
+use cfgserver_raft::storage::memory::MemoryStore;
 
 use super::cluster::{Plan, TestNode, formed, leader, monitor, three, until_true};
-use crate::memory_store::MemoryStore;
 
 /// Three nodes, and their disks in the same order.
 async fn three_on_disks() -> (Vec<TestNode>, Vec<Arc<MemoryStore>>) {

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use cfgserver::cluster::peers::RoundTrip;
-use cfgserver::core::api::AdminRequest;
+use cfgserver_leader::messages::AdminRequest;
+use cfgserver_raft::peers::RoundTrip;
 
 use super::cluster::{TestNode, leader, listen_again, three, until_true};
 

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use cfgserver::core::api::{Write, WriteReply};
-use cfgserver::core::model::{GroupName, Revision, Setting};
-use cfgserver::core::state::{Command, Outcome, Rejection};
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_model::{GroupName, Revision, Setting};
+use cfgserver_state::{Command, Outcome, Rejection};
+use cfgserver_test_support::bench_limit;
 
 use super::cluster::{TestNode, monitor, three, until_true};
-use crate::world::bench_limit;
 
 const PORT: u16 = 6379;
 

@@ -1,11 +1,10 @@
 //! A cluster of one.
 
-use cfgserver::cluster::consensus::{Formation, StartError};
-use cfgserver::core::api::WriteError;
+use cfgserver_leader::messages::{AdminRequest, Write, WriteError, WriteReply};
+use cfgserver_raft::consensus::{Formation, StartError};
+use cfgserver_state::{Outcome, Rejection};
 
 use super::cluster::{Plan, TestNode, Told, listen_again, monitor, reserve, until_true};
-use cfgserver::core::api::{AdminRequest, Write, WriteReply};
-use cfgserver::core::state::{Outcome, Rejection};
 
 async fn one() -> TestNode {
     let (listener, _) = reserve();

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use cfgserver_test_support::bench_limit;
+
 use super::cluster::{leader, three, until, until_true};
-use crate::world::bench_limit;
 
 #[tokio::test]
 async fn three_nodes_form_and_a_follower_takes_writes() {

@@ -1,9 +1,9 @@
 //! Writes that were permitted by a node which did not know the latest users.
 
-use cfgserver::core::api::{Requester, Write, WriteError};
+use cfgserver_leader::messages::{Requester, Write, WriteError};
+use cfgserver_state::testing::set;
 
 use super::cluster::{TestNode, leader, monitor, three, until_true};
-use crate::machine::users::set;
 
 fn users_changed(node: &TestNode) -> u64 {
     node.handle.state().header().users_changed

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{
+    Cluster, FAILOVER, Lab, Node, Process, cfgserver, now, number_from_environment, shown, wait_until,
+};
+
 use super::recovery::{FIVE, TAKEOVER};
 use super::servers::host;
 use super::{
     NAME, Server, Shards, Writers, expect, manage, run, spares, wait_finding, wait_well, watcher, with_each_release,
 };
-use crate::world::{Cluster, FAILOVER, Lab, Node, Process, cfgserver, now, number_from_environment, shown, wait_until};
 
 #[test]
 #[ignore = "a measurement"]

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use cfgserver_test_support::Lab;
+
 use super::{NAME, Server, Shards, Writers, expect, plan, spares, status, wait_finding, wait_well, watcher};
-use crate::world::Lab;
 
 #[test]
 fn a_spare_gets_the_passwords_and_a_missing_right_is_named() {

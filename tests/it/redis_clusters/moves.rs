@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, SOON, holds_for, is_long_run, now, wait_until};
+
 use super::servers::{TIMEOUT_MS, host};
 use super::{NAME, Shards, Writers, expect, manage, run, wait_finding, wait_well, watcher, with_each_release};
-use crate::world::{Cluster, FAILOVER, Lab, Node, SOON, holds_for, is_long_run, now, wait_until};
 
 #[test]
 fn a_primary_moves_there_and_back_without_a_lost_write() {

@@ -1,8 +1,9 @@
 //! A Redis Cluster that cannot heal itself.
 
+use cfgserver_test_support::{Cluster, FAILOVER, SOON, wait_until};
+
 use super::servers::host;
 use super::{NAME, Shards, Writers, expect, manage, run, wait_finding, wait_well, watcher, with_each_release};
-use crate::world::{Cluster, FAILOVER, SOON, wait_until};
 
 /// Five shards, each node on a host of its own.
 pub(super) const FIVE: &[&[u8]] = &[&[1, 6], &[2, 7], &[3, 8], &[4, 9], &[5, 10]];
@@ -31,7 +32,11 @@ fn a_takeover_brings_the_majority_back() {
 
         expect(node, &confirmed, 0, "all slots are served");
         assert!([1, 3, 5].iter().all(|at| shards.servers[*at].is_primary()));
-        let log: String = cluster.nodes.iter().map(crate::world::Node::log_text).collect();
+        let log: String = cluster
+            .nodes
+            .iter()
+            .map(cfgserver_test_support::Node::log_text)
+            .collect();
         assert_eq!(log.matches("CLUSTER FAILOVER TAKEOVER").count(), 1);
         // Each dead primary can take one write with it.
         assert!(writers.lost() <= 3);

@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, holds_for, is_long_run, wait_until};
+
 use super::servers::{TIMEOUT_MS, host};
 use super::{
     NAME, Server, Shards, Writers, expect, manage, spares, wait_finding, wait_well, watcher, with_each_release,
 };
-use crate::world::{Cluster, FAILOVER, Lab, holds_for, is_long_run, wait_until};
 
 const AFTER: &str = "replace-after = \"1s\"\n";
 
@@ -101,7 +102,10 @@ fn a_primary_without_a_replica_is_never_replaced() {
     let Some(lab) = Lab::open() else { return };
     let program = Path::new("redis-server");
     let mut shards = Shards::start(&lab, program, &[&[1], &[2], &[3]], &[]);
-    let (spare, node) = (Server::start(&lab, program, 4, &[]), crate::world::Node::alone(&lab));
+    let (spare, node) = (
+        Server::start(&lab, program, 4, &[]),
+        cfgserver_test_support::Node::alone(&lab),
+    );
     manage(&node, &shards.section(NAME, &(spares(&[&spare]) + AFTER)));
     wait_finding(&node, "cluster-one-copy", "it has no replica");
     let replace = ["redis-cluster", "replace", &shards.servers[0].name(), "--yes"];

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
+use cfgserver_test_support::{FAILOVER, Lab, Node, wait_until};
+
 use super::{
     NAME, Shards, Writers, atomic_programs, expect, run, status, wait_finding, wait_status, watcher, with_each_release,
 };
-use crate::world::{FAILOVER, Lab, Node, wait_until};
 
 pub(super) const RESHARD: [&str; 4] = ["redis-cluster", "reshard", NAME, "--yes"];
 const CHECK: [&str; 4] = ["redis-cluster", "reshard", NAME, "--check"];
@@ -149,7 +150,7 @@ pub(super) fn two_large_slots(lab: &Lab, program: &Path, options: &[&str]) -> (S
 
 /// Waits until keys have arrived at one of the other shards. Returns the place of its primary.
 pub(super) fn wait_for_keys(shards: &Shards) -> usize {
-    let deadline = crate::world::now() + FAILOVER;
+    let deadline = cfgserver_test_support::now() + FAILOVER;
     loop {
         if let Some(taker) = [2, 4]
             .into_iter()
@@ -157,7 +158,7 @@ pub(super) fn wait_for_keys(shards: &Shards) -> usize {
         {
             return taker;
         }
-        assert!(crate::world::now() < deadline, "no keys arrive");
+        assert!(cfgserver_test_support::now() < deadline, "no keys arrive");
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use cfgserver_test_support::{Cluster, Lab, Node, Redis, SOON, wait_until};
+
 use super::{
     NAME, Server, Shards, expect, plan, run, spares, status, wait_finding, wait_well, watcher, with_each_release,
 };
-use crate::world::{Cluster, Lab, Node, Redis, SOON, wait_until};
 
 #[test]
 fn a_node_of_a_redis_cluster_is_in_no_group() {
@@ -104,7 +105,7 @@ fn the_fleet_file_has_redis_clusters() {
     }
 
     let imported = ["import", "--redis-cluster", &first, "--name", NAME];
-    let imported = crate::world::cfgserver().args(imported).output().unwrap();
+    let imported = cfgserver_test_support::cfgserver().args(imported).output().unwrap();
     node.apply_fleet(std::str::from_utf8(&imported.stdout).unwrap());
     wait_well(&node, 2);
     node.apply_fleet(&(with_spare + "replace-after = \"90s\"\nmode = \"manage\"\n"));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::world::{Client, FAILOVER, Lab, Process, SOON, Value, now, wait_until};
+use cfgserver_test_support::{Client, FAILOVER, Lab, Process, SOON, Value, now, wait_until};
 
 /// `cluster-node-timeout`, unless a test sets another.
 pub(super) const TIMEOUT_MS: u64 = 1_000;

@@ -1,11 +1,12 @@
 //! `shards` and `replicas` in the fleet file: more, fewer, and a new Redis Cluster.
 
+use cfgserver_test_support::{FAILOVER, Lab, Node, wait_until};
+
 use super::resharding::{LISTS, assert_even};
 use super::{
     NAME, Server, Shards, Writers, expect, plan, run, spares, status, wait_finding, wait_well, watcher,
     with_each_release,
 };
-use crate::world::{FAILOVER, Lab, Node, wait_until};
 
 /// The exit code and the output of `apply`.
 pub(super) fn apply(lab: &Lab, node: &Node, text: &str, options: &[&str]) -> (i32, String) {

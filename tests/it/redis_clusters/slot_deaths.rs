@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, number_from_environment, wait_until};
+
 use super::resharding::{LISTS, RESHARD, assert_close, two_large_slots, wait_for_keys};
 use super::{NAME, Shards, Writers, expect, manage, run, status, wait_well, watcher, with_each_release};
-use crate::world::{Cluster, FAILOVER, Lab, Node, number_from_environment, wait_until};
 
 #[track_caller]
 fn wait_for_the_end(node: &Node) {
-    let deadline = crate::world::now() + 2 * FAILOVER;
+    let deadline = cfgserver_test_support::now() + 2 * FAILOVER;
     while run(node, &["changes"]).0 != 0 {
         assert!(
-            crate::world::now() < deadline,
+            cfgserver_test_support::now() < deadline,
             "{}{}",
             run(node, &["changes"]).1,
             run(node, &["status", NAME]).1

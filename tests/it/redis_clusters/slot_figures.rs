@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use cfgserver_test_support::{now, number_from_environment};
+
 use super::resharding::RESHARD;
 use super::{Shards, Writers, expect, watcher, with_each_release};
-use crate::world::{now, number_from_environment};
 
 /// cfgserver moves slots from the first of two shards to the second one, and `redis-cli` moves the same ones back.
 #[test]

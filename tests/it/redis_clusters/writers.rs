@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use cfgserver_test_support::{Client, FAILOVER, SOON, Value, now, wait_for};
+
 use super::{Server, Shards};
-use crate::world::{Client, FAILOVER, SOON, Value, now, wait_for};
 
 const PAUSE: Duration = Duration::from_millis(2);
 const REDIRECTIONS_MAX: usize = 6;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use cfgserver::core::conversations::OrderConnection as _;
-use cfgserver::core::model::Role;
-use cfgserver::redis::{Link, LinkError, Order, OrderError, OrderLink, request};
+use cfgserver_leader::conversations::OrderConnection as _;
+use cfgserver_model::Role;
+use cfgserver_redis::{Link, LinkError, Order, OrderError, OrderLink, request};
 
 use super::{give, leader, open, target};
 use crate::fake_redis::{Deed, FakeRedis, healthy};

@@ -2,12 +2,11 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use cfgserver::redis::{Answer, Link, LinkError, OrderError, OrderLink, Target, request};
-
-use crate::fake_redis::{Deed, FakeRedis, healthy};
-use crate::servers::{SOON, Server, redis_is_missing};
+use cfgserver_redis::{Answer, Link, LinkError, OrderError, OrderLink, Target, request};
 
 use super::{leader, target};
+use crate::fake_redis::{Deed, FakeRedis, healthy};
+use crate::servers::{SOON, Server, redis_is_missing};
 
 #[tokio::test]
 async fn passwords_are_sent_and_a_wrong_one_is_an_error_with_the_words_of_the_instance() {

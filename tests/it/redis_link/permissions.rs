@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver::core::model::Permission;
-use cfgserver::redis::{Link, Target, reception, request};
-
-use crate::fake_redis::{Deed, FakeRedis, healthy};
-use crate::layers::read_all;
-use crate::servers::{SOON, Server, redis_is_missing};
+use cfgserver_model::Permission;
+use cfgserver_redis::{Link, Target, reception, request};
 
 use super::target;
+use crate::fake_redis::{Deed, FakeRedis, healthy};
+use crate::servers::{SOON, Server, redis_is_missing};
+use crate::sources::read_all;
 
 /// The permissions that the Redis documentation names for the user of a Sentinel.
 pub(crate) const DOCUMENTED: &str = "allchannels +multi +slaveof +ping +exec +subscribe +config|rewrite +role +publish +info \
@@ -47,7 +46,7 @@ fn sent(source: &str) -> BTreeSet<String> {
 #[test]
 fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     let mut needed = BTreeSet::from(["+ping".to_owned()]);
-    for (file, text) in ["src/redis", "src/node", "src/core/conversations"]
+    for (file, text) in ["src/redis/src", "src/node/src", "src/leader/src"]
         .map(read_all)
         .concat()
     {
@@ -83,7 +82,7 @@ fn the_user_in_the_manual_may_do_all_that_the_nodes_do_and_no_more() {
     );
 }
 
-async fn refused(target: &cfgserver::redis::Target) -> Option<Vec<&'static str>> {
+async fn refused(target: &cfgserver_redis::Target) -> Option<Vec<&'static str>> {
     let reception = reception(target, false, SOON).await.unwrap()?;
     Some(reception.refused.into_iter().map(|one| one.command).collect())
 }

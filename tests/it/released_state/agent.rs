@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
+use cfgserver_test_support::{Lab, Process, SOON, cfgserver, wait_until};
 use serde_json::Value as Json;
 
 use super::unpack;
 use crate::agent::FakeNode;
-use crate::world::{Lab, Process, SOON, cfgserver, wait_until};
 
 /// The path at recording time. Host names contain a digest of the folder, so it must be the same here.
 const CONFIG: &str = "/proc/self/cwd/agent.toml";

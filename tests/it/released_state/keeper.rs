@@ -6,12 +6,12 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use cfgserver::core::joined::{Filling, Mark};
-use cfgserver::core::keepers::KeptGroups;
-use cfgserver::core::model::Address;
+use cfgserver_model::Address;
+use cfgserver_relay::{Filling, Mark};
+use cfgserver_state::keepers::KeptGroups;
+use cfgserver_test_support::{Client, FAILOVER, Lab, Process, Redis, Value, cfgserver, wait_until};
 
 use super::unpack;
-use crate::world::{Client, FAILOVER, Lab, Process, Redis, Value, cfgserver, wait_until};
 
 const REGIONS: [&str; 2] = ["bj", "nj"];
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Client, FAILOVER, Group, Lab, SOON, Subscriber};
+
 use super::scene;
-use crate::world::{Client, FAILOVER, Group, Lab, SOON, Subscriber};
 
 /// A connection that asks and one that listens, both at rest.
 struct Pair {
@@ -56,7 +57,7 @@ fn a_planned_switch_disconnects_the_clients_of_the_old_primary() {
             .call(&["CONFIG", "SET", "replica-priority", "10"])
             .is_ok()
     );
-    crate::world::wait_until("the nodes know whom to promote", SOON, || {
+    cfgserver_test_support::wait_until("the nodes know whom to promote", SOON, || {
         super::replica(&cluster, "alpha", group.members[1].port).field("slave-priority") == Some("10")
     });
     let answer = cluster.nodes[0].call(&["SENTINEL", "FAILOVER", "alpha"]);

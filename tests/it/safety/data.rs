@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use cfgserver_test_support::{Cluster, FAILOVER, Group, Lab, Redis, SOON, holds_for, wait_until};
+
 use super::{explained, replica, scene, switches};
-use crate::world::{Cluster, FAILOVER, Group, Lab, Redis, SOON, holds_for, wait_until};
 
 /// The replicas are asked to wait before they copy, so that the outcome is certain; `scripts/compare --emptied` measures
 /// how it goes without that.

@@ -3,8 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
+use cfgserver_test_support::{FAILOVER, Group, Lab, holds_for, wait_until};
+
 use super::{explained, replica, scene};
-use crate::world::{FAILOVER, Group, Lab, holds_for, wait_until};
 
 /// Longer than a replica of a wrong primary is left in peace.
 const WHILE: Duration = Duration::from_secs(12);

@@ -1,6 +1,6 @@
 //! The limit of connections: refused is who asked, never who was accepted.
 
-use cfgserver::node::server::ServerOptions;
+use cfgserver_node::server::ServerOptions;
 use tokio::io::AsyncReadExt;
 
 use super::{Client, LIMIT, StandaloneServer};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver::core::model::{GroupName, Timestamp};
-use cfgserver::core::state::{Command, Entry, State, apply};
-use cfgserver::core::view::ListenerMode;
-use cfgserver::node::server::ServerOptions;
+use cfgserver_api::view::ListenerMode;
+use cfgserver_model::{GroupName, Timestamp};
+use cfgserver_node::server::ServerOptions;
+use cfgserver_state::{Command, Entry, State, apply};
 
 use super::{Client, LIMIT, StandaloneServer};
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use cfgserver::core::api::{Write, WriteReply};
-use cfgserver::core::model::{Address, Event, EventKind, Group, GroupName, Revision, Timestamp};
-use cfgserver::core::state::{Command, Entry, State, apply};
-use cfgserver::node::events::QUEUE_BYTES_MAX;
-use cfgserver::node::server::{ServerOptions, ThreadCounts};
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_model::{Address, Event, EventKind, Group, GroupName, Revision, Timestamp};
+use cfgserver_node::events::QUEUE_BYTES_MAX;
+use cfgserver_node::server::{ServerOptions, ThreadCounts};
+use cfgserver_state::{Command, Entry, State, apply};
 use tokio::io::AsyncReadExt;
 
 use super::{Client, StandaloneServer, until};
@@ -71,7 +71,7 @@ impl Switching {
         self.group.members.insert(to, member);
         self.group.primary = to;
         self.group.version = revision;
-        self.group.switches.push(cfgserver::core::model::Switch {
+        self.group.switches.push(cfgserver_model::Switch {
             from_host: None,
             revision,
             from,
@@ -85,7 +85,7 @@ impl Switching {
         });
         let extra = self.group.switches.len().saturating_sub(Group::SWITCHES_MAX);
         self.group.switches.drain(..extra);
-        let header = cfgserver::core::state::Header {
+        let header = cfgserver_state::Header {
             revision,
             next_group: self.group.id.0 + 1,
             ..Default::default()

@@ -1,10 +1,11 @@
 //! Two listeners of one server: the port for everyone, and the port for old proxies.
 
-use cfgserver::core::model::{Event, EventKind, GroupId};
-use cfgserver::core::view::ListenerMode;
-use cfgserver::node::server::ServerOptions;
+use cfgserver_api::view::ListenerMode;
+use cfgserver_model::{Event, EventKind, GroupId};
+use cfgserver_node::server::ServerOptions;
 
-use super::{Client, StandaloneServer, events::Switching};
+use super::events::Switching;
+use super::{Client, StandaloneServer};
 
 const OPEN: usize = 0;
 const PROXY: usize = 1;
@@ -126,7 +127,7 @@ async fn who_connects_to_every_interface_is_shown_with_the_one_it_met() {
     );
     for address in world.server.addresses() {
         let address = format!("127.0.0.1:{}", address.port());
-        let mut client = Client(cfgserver::platform::net::connect(&address, super::LIMIT).await.unwrap());
+        let mut client = Client(cfgserver_io::net::connect(&address, super::LIMIT).await.unwrap());
         client.send("CLIENT INFO\r\n").await;
         let line = client.reply().await;
         assert!(line.contains(&format!(" laddr={address} ")), "{line}");
@@ -170,7 +171,7 @@ async fn a_drain_closes_both_ports() {
         client.expect_end().await;
     }
     for address in world.server.addresses() {
-        let late = cfgserver::platform::net::connect(&address.to_string(), super::LIMIT).await;
+        let late = cfgserver_io::net::connect(&address.to_string(), super::LIMIT).await;
         assert!(late.is_err(), "{address} still accepts");
     }
 }

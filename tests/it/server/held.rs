@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver::core::api::{NodeStatus, PeerStatus};
-use cfgserver::core::model::{Address, GroupName, Instant, MyId, Node, NodeId, NodeRole, Timestamp};
-use cfgserver::core::state::{Command, Entry, State, apply};
+use cfgserver_leader::messages::{NodeStatus, PeerStatus};
+use cfgserver_model::{Address, GroupName, Instant, MyId, Node, NodeId, NodeRole, Timestamp};
+use cfgserver_state::{Command, Entry, State, apply};
+use cfgserver_test_support::{bench_limit, now};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Client, StandaloneServer};
-use crate::world::{bench_limit, now};
 
 const LOOKUP: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME shard-1\r\n";
 const ADDRESS: &str = "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n";

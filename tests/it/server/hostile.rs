@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use cfgserver::core::view::ListenerMode;
-use cfgserver::node::server::ServerOptions;
-use cfgserver::platform::net::{self, TlsPolicy};
-use cfgserver::platform::tls::{AuthClients, CertificateFiles, Tls, TlsFiles};
+use cfgserver_api::view::ListenerMode;
+use cfgserver_io::net::{self, TlsPolicy};
+use cfgserver_io::tls::{AuthClients, CertificateFiles, Tls, TlsFiles};
+use cfgserver_node::server::ServerOptions;
+use cfgserver_test_support::certificates::Authority;
 
 use super::StandaloneServer;
-use crate::world::certificates::Authority;
 
 async fn refused(input: impl AsRef<[u8]>, error: &str) {
     let world = StandaloneServer::start();

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use cfgserver::core::api::{Write, WriteReply};
-use cfgserver::core::resp::encode_request;
-use cfgserver::node::server::ServerOptions;
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_model::resp::encode_request;
+use cfgserver_node::server::ServerOptions;
+use cfgserver_test_support::{bench_limit, now};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{LIMIT, StandaloneServer};
-use crate::world::{bench_limit, now};
 
 const MONITOR: &str = "SENTINEL MONITOR shard-1 127.0.0.1 6379 2\r\n";
 
@@ -166,7 +166,7 @@ async fn a_drain_answers_what_was_read_and_closes_timed() {
     let (drained, ()) = tokio::join!(drained, served);
     drained.expect("the drain ends");
     bench_limit("the drain", started.elapsed(), Duration::from_secs(2));
-    let late = cfgserver::platform::net::connect(&world.server.addresses()[0].to_string(), LIMIT).await;
+    let late = cfgserver_io::net::connect(&world.server.addresses()[0].to_string(), LIMIT).await;
     assert!(late.is_err(), "somebody was accepted after the drain");
 }
 

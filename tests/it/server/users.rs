@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver::core::access::UserName;
-use cfgserver::core::model::Timestamp;
-use cfgserver::core::state::{Command, Entry, State, apply};
+use cfgserver_model::Timestamp;
+use cfgserver_model::access::UserName;
+use cfgserver_state::testing::set;
+use cfgserver_state::{Command, Entry, State, apply};
+use cfgserver_test_support::{bench_limit, now};
 
 use super::{Client, StandaloneServer, until};
-use crate::machine::users::set;
-use crate::world::{bench_limit, now};
 
 const WRONG: &str = "-WRONGPASS invalid username-password pair or user is disabled.\r\n";
 
@@ -89,14 +89,17 @@ async fn who_deletes_its_own_user_is_answered_before_the_connection_ends() {
     let mut joe = log_in(&world, "joe").await;
     joe.send("ACL DELUSER joe\r\nSHUTDOWN\r\n").await;
     let (write, answer) = world.writes.recv().await.expect("the write");
-    let cfgserver::core::api::Write::Command(command) = write else {
+    let cfgserver_leader::messages::Write::Command(command) = write else {
         panic!("{write:?}")
     };
     publish(&world, vec![command]);
     let revision = world.board.state().revision();
-    let outcome = cfgserver::core::state::Outcome::Count(1);
+    let outcome = cfgserver_state::Outcome::Count(1);
     answer
-        .send(Ok(cfgserver::core::api::WriteReply::Outcome { outcome, revision }))
+        .send(Ok(cfgserver_leader::messages::WriteReply::Outcome {
+            outcome,
+            revision,
+        }))
         .unwrap();
     joe.expect(":1\r\n").await;
     joe.expect_end().await;

@@ -7,22 +7,22 @@ use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use cfgserver::core::api::{NodeStatus, PeerStatus};
-use cfgserver::core::detection::parse_info;
-use cfgserver::core::metrics::{self};
-use cfgserver::core::model::{
+use cfgserver_api::metrics::{self};
+use cfgserver_api::status::{FleetStatus, GroupStatus, Sources};
+use cfgserver_api::view::{Clients, NoFiles, Stats, SwitchCounts, View};
+use cfgserver_failover::detection::parse_info;
+use cfgserver_leader::messages::{NodeStatus, PeerStatus};
+use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::ring::Rules;
+use cfgserver_model::{
     Address, Age, ClusterId, FailoverKind, Fault, Group, GroupId, GroupName, Instant, Lineage, LinkState, Loss,
     LossCount, LostWrites, Member, Node, NodeId, Role, RunId, Setting, Sighting, Sightings, Times, Timestamp, Verdict,
     WriteRefusal,
 };
-use cfgserver::core::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver::core::ring::Rules;
-use cfgserver::core::state::{
+use cfgserver_state::{
     AppliedFile, Command, Entry, FleetChange, HISTORY_LEVEL, LEVEL, NewDrain, NewGroup, Outcome, PlannedWorkChange,
     PoolChange, State, SwitchProof, apply,
 };
-use cfgserver::core::status::{FleetStatus, GroupStatus, Sources};
-use cfgserver::core::view::{Clients, NoFiles, Stats, SwitchCounts, View};
 
 const GROUPS_PER_HOST: usize = 20;
 const GIB: u64 = 1 << 30;

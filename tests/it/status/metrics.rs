@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use cfgserver::core::model::{Instant, RedisClusterConfig, RedisClusterName, Times};
-use cfgserver::core::pools::PoolName;
-use cfgserver::core::state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange, State};
-use cfgserver::core::view::{Knowledge, LeaderView, SwitchCounts};
+use cfgserver_api::view::{Knowledge, LeaderView, SwitchCounts};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{Instant, RedisClusterConfig, RedisClusterName, Times};
+use cfgserver_state::{AppliedJoined, AppliedRedisCluster, Command, FleetChange, State};
+use cfgserver_test_support::now;
 
 use super::constructed::ConstructedFleet;
-use crate::world::now;
 
 /// What the manual promises for 5,000 groups.
 const BYTES_MAX: usize = 5 << 20;

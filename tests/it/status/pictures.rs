@@ -4,17 +4,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver::core::api::RaftRole;
-use cfgserver::core::detection::parse_info;
-use cfgserver::core::model::{Automatic, Complaints, Mode, Role, Setting, Timestamp, WriteRefusal};
-use cfgserver::core::release::Release;
-use cfgserver::core::status::{FleetStatus, GroupHealth, Health};
-use cfgserver::core::view::SwitchCounts;
-use cfgserver::tools::fleet_file::Detail;
-use cfgserver::tools::status::{About, show, show_group};
+use cfgserver_api::status::{FleetStatus, GroupHealth, Health};
+use cfgserver_api::view::SwitchCounts;
+use cfgserver_cli::tools::fleet_file::Detail;
+use cfgserver_cli::tools::status::{About, show, show_group};
+use cfgserver_failover::detection::parse_info;
+use cfgserver_leader::messages::RaftRole;
+use cfgserver_model::release::Release;
+use cfgserver_model::{Automatic, Complaints, Mode, Role, Setting, Timestamp, WriteRefusal};
+use cfgserver_test_support::{bench_limit, now};
 
 use super::constructed::ConstructedFleet;
-use crate::world::{bench_limit, now};
 
 /// `10.1.0.7`
 const LOST_HOST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 7));
@@ -34,7 +34,6 @@ fn bad_night() -> ConstructedFleet {
 }
 
 /// What people read, in all views.
-#[cfg(feature = "rocksdb")]
 #[test]
 fn the_tables_are_as_in_the_golden_file() {
     let mut text = String::new();
@@ -52,7 +51,7 @@ fn the_tables_are_as_in_the_golden_file() {
         "a group",
         show_group(&fleet.group_status("sigma-server041"), &explained),
     );
-    crate::golden::file("status.txt", text.as_bytes());
+    cfgserver_test_support::golden::file("status.txt", text.as_bytes());
 }
 
 #[test]

@@ -1,8 +1,7 @@
 //! `cfgserver status` on real nodes and real instances. Each address of the loopback network stands for a host.
 
-use cfgserver::core::status::{FleetStatus, GroupStatus, Health, IsolatedPrimary};
-
-use crate::world::{Cluster, FAILOVER, Lab, Node, Redis, SOON, cfgserver, shown, wait_for, wait_until};
+use cfgserver_api::status::{FleetStatus, GroupStatus, Health, IsolatedPrimary};
+use cfgserver_test_support::{Cluster, FAILOVER, Lab, Node, Redis, SOON, cfgserver, shown, wait_for, wait_until};
 
 pub(crate) const EAST: &str = "127.0.1.7";
 pub(crate) const WEST: &str = "127.0.1.8";

@@ -1,11 +1,10 @@
 //! A data directory in which everything has happened, and copies of it.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use cfgserver::cluster::storage::{Meta, RocksStore, Store};
-use cfgserver::core::state::Record;
+use cfgserver_raft::storage::{Meta, RocksStore, Store};
+use cfgserver_state::Record;
 use tempfile::TempDir;
 
 use crate::store::durably;

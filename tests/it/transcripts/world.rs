@@ -15,18 +15,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use cfgserver::core::access::DenialLog;
-use cfgserver::core::api::{NodeStatus, RaftRole, WriteError};
-use cfgserver::core::commands::{Effect, Local, RANDOM_BYTES, Session, dispatch};
-use cfgserver::core::model::{
+use cfgserver_api::commands::{Effect, Local, RANDOM_BYTES, Session, dispatch};
+use cfgserver_api::view::{Files, ListenerMode, Stats, View};
+use cfgserver_leader::messages::{NodeStatus, RaftRole, WriteError};
+use cfgserver_model::access::DenialLog;
+use cfgserver_model::resp::{Reply, Request, encode};
+use cfgserver_model::runtime_settings::RuntimeSettings;
+use cfgserver_model::{
     Address, By, Fault, GroupId, GroupName, Instant, Lineage, Member, MyId, NodeId, RunId, Setting, Times, Timestamp,
 };
-use cfgserver::core::resp::{Reply, Request, encode};
-use cfgserver::core::runtime_settings::RuntimeSettings;
-use cfgserver::core::sentinel::{Around, Published, publish_around};
-use cfgserver::core::state::{Command, Entry, Outcome, ReplicaFault, SharedSetting, State, apply};
-use cfgserver::core::view::{Files, ListenerMode, Stats, View};
-
+use cfgserver_state::sentinel::{Around, Published, publish_around};
+use cfgserver_state::{Command, Entry, Outcome, ReplicaFault, SharedSetting, State, apply};
 use clients::OneClient;
 use proxies::Proxies;
 use scripts::Scripts;

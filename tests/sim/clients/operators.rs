@@ -1,14 +1,14 @@
 //! Operators, and the way of a write: `raft::write`.
 
-use cfgserver_core::core::api::{AdminRequest, Write, WriteError, WriteReply};
-use cfgserver_core::core::commands::{Effect, dispatch};
-use cfgserver_core::core::model::NodeId;
+use cfgserver_api::commands::{Effect, dispatch};
+use cfgserver_leader::messages::{AdminRequest, Write, WriteError, WriteReply};
+use cfgserver_linearizability::{Call, asked};
+use cfgserver_model::NodeId;
 
 use super::{RETRY_MS, WRITE_MS, Writing, session, with_view, words};
 use crate::core::Core;
 use crate::event::Event;
 use crate::fact::Fact;
-use crate::linear::{Call, asked};
 use crate::pool::{POOL, request};
 use crate::world::setup::pool_request;
 use crate::world::{Simulation, group_name};

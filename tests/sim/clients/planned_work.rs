@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
-use cfgserver_core::core::model::{Address, PlannedWork};
-use cfgserver_core::core::state::Regions;
+use cfgserver_model::{Address, PlannedWork};
+use cfgserver_state::Regions;
 
 use crate::world::setup::{SPARES, SPARES_FROM};
 use crate::world::{Simulation, group_name};

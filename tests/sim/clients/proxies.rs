@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use cfgserver_core::core::commands::{Effect, Session, dispatch};
-use cfgserver_core::core::model::{Address, GroupName, NodeId};
-use cfgserver_core::core::resp::{Decoder, Limits, encode};
-use cfgserver_core::core::sentinel::Published;
+use cfgserver_api::commands::{Effect, Session, dispatch};
+use cfgserver_model::resp::{Decoder, Limits, encode};
+use cfgserver_model::{Address, GroupName, NodeId};
+use cfgserver_state::sentinel::Published;
+use cfgserver_test_support::proxies::{Action, Bdrp, Double, Netease};
 
 use super::{session, with_view};
-use crate::doubles::{Action, Bdrp, Double, Netease};
 use crate::event::Event;
 use crate::fact::{Cause, Fact};
 use crate::world::{Simulation, group_name};

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::model::Instant;
-use cfgserver_core::core::view::{NoFiles, Stats, View};
+use cfgserver_api::view::{NoFiles, Stats, View};
+use cfgserver_model::Instant;
 
 use crate::core::Core;
 use crate::node::Node;
 
 struct Nobody;
 
-impl cfgserver_core::core::view::Clients for Nobody {
+impl cfgserver_api::view::Clients for Nobody {
     fn list(&self) -> String {
         String::new()
     }

@@ -1,6 +1,6 @@
 //! What goes wrong with instances.
 
-use cfgserver_core::core::model::{Address, NodeId};
+use cfgserver_model::{Address, NodeId};
 
 use super::Fault;
 use crate::event::Event;

@@ -1,6 +1,6 @@
 //! What goes wrong between hosts.
 
-use cfgserver_core::core::model::NodeId;
+use cfgserver_model::NodeId;
 
 use super::Fault;
 use crate::core::Core;

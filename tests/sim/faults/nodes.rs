@@ -1,6 +1,6 @@
 //! What goes wrong with nodes: processes, disks, membership.
 
-use cfgserver_core::core::model::NodeId;
+use cfgserver_model::NodeId;
 
 use super::Fault;
 use crate::event::Event;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::model::NodeId;
-use cfgserver_core::core::state::Regions;
+use cfgserver_model::NodeId;
+use cfgserver_state::Regions;
 
 use super::Fault;
 use crate::core::START;

@@ -1,7 +1,7 @@
 //! All nodes are lost, and new ones start from a backup that may be older than the last switches.
 
-use cfgserver_core::core::model::{NodeId, NodeRole, Standing, Timestamp};
-use cfgserver_core::core::state::Command;
+use cfgserver_model::{NodeId, NodeRole, Standing, Timestamp};
+use cfgserver_state::Command;
 
 use crate::log::Members;
 use crate::node::{Node, WALL, peer};

@@ -1,8 +1,8 @@
 //! Things that happen at the worst moment: right after a commit or an order of a failover.
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{GroupId, NodeId};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{GroupId, NodeId};
+use cfgserver_state::{Command, Outcome};
 
 use super::Fault;
 use crate::event::Event;

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use cfgserver_node::platform::net;
-use cfgserver_node::testing::host::Host;
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::net;
+use cfgserver_io::testing::host::Host;
+use cfgserver_io::testing::network_faults;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use turmoil::Sim;
 
@@ -57,7 +57,7 @@ fn echo() -> Sim<'static> {
             let listener = net::listen(SocketAddr::new(SERVER, PORT))?;
             loop {
                 let (mut stream, _) = listener.accept().await?;
-                cfgserver_node::platform::tasks::Tasks::default().spawn("echo", async move {
+                cfgserver_io::tasks::Tasks::default().spawn("echo", async move {
                     let mut byte = [0];
                     while let Ok(1) = stream.read(&mut byte).await {
                         _ = stream.write_all(&byte).await;

@@ -7,16 +7,12 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_core::core::state::Record;
-use cfgserver_node::cluster::storage::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
-use cfgserver_node::platform::lock;
-use cfgserver_node::testing::host::Host;
-use memory::{MemoryStore, Syncing};
+use cfgserver_io::lock;
+use cfgserver_io::testing::host::Host;
+use cfgserver_raft::storage::memory::{MemoryStore, Syncing};
+use cfgserver_raft::storage::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
+use cfgserver_state::Record;
 use tokio::sync::Notify;
-
-#[path = "../../memory_store/mod.rs"]
-#[allow(dead_code, reason = "the other tests use the rest")]
-mod memory;
 
 /// A disk as long as one process uses it.
 pub(crate) struct Drive {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_core::core::model::NodeId;
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::testing::network_faults;
+use cfgserver_model::NodeId;
 
 use super::clients::MACHINE;
 use super::node;

@@ -1,7 +1,7 @@
 //! What holds of leaders at every moment, whatever is wrong: two leases are never valid at once. And while nothing is
 //! wrong the first leader stays.
 
-use cfgserver_core::core::model::{NodeId, Term};
+use cfgserver_model::{NodeId, Term};
 
 use super::node::Machine;
 

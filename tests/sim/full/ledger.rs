@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cfgserver_core::core::model::{Event, NodeId, Term};
-use cfgserver_core::core::state::{Entry, State};
-use cfgserver_node::cluster::consensus::{Applied, ApplySink};
+use cfgserver_model::{Event, NodeId, Term};
+use cfgserver_raft::consensus::{Applied, ApplySink};
+use cfgserver_state::{Entry, State};
 
 use crate::fact::Fact;
 

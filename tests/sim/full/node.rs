@@ -5,17 +5,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use cfgserver_core::core::api::{AdminRequest, NodeStatus, Write};
-use cfgserver_core::core::detection::Probing;
-use cfgserver_core::core::model::{HostPort, NodeId};
-use cfgserver_core::core::state::Command;
-use cfgserver_node::cluster::consensus::{ApplySink, Handle, Leadership, Tuning};
-use cfgserver_node::node::board::Board;
-use cfgserver_node::node::{Founding, Limits, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
-use cfgserver_node::node::{Node, NodeParts, Ports};
-use cfgserver_node::platform::secret::Secret;
-use cfgserver_node::platform::telemetry::{LogFormat, LogLevel};
-use cfgserver_node::testing::host::Host;
+use cfgserver_failover::detection::Probing;
+use cfgserver_io::secret::Secret;
+use cfgserver_io::telemetry::{LogFormat, LogLevel};
+use cfgserver_io::testing::host::Host;
+use cfgserver_leader::messages::{AdminRequest, NodeStatus, Write};
+use cfgserver_model::{HostPort, NodeId};
+use cfgserver_node::board::Board;
+use cfgserver_node::{Founding, Limits, Node, NodeParts, Ports, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
+use cfgserver_raft::consensus::{ApplySink, Handle, Leadership, Tuning};
+use cfgserver_state::Command;
 use tokio::sync::{Notify, mpsc};
 
 use super::disk::Disk;
@@ -83,7 +82,7 @@ pub(crate) struct Running {
     pub(crate) board: Arc<Board>,
     stop: Arc<Notify>,
     asks: mpsc::UnboundedSender<Write>,
-    leadership: cfgserver_node::platform::watch::Receiver<Leadership>,
+    leadership: cfgserver_io::watch::Receiver<Leadership>,
     runtime: tokio::runtime::Handle,
 }
 
@@ -132,14 +131,14 @@ impl Machine {
         let stop: Arc<Notify> = Arc::default();
         let started = async {
             let disk = drive.clone();
-            cfgserver_node::platform::tasks::Tasks::default().spawn("disk", disk.work());
+            cfgserver_io::tasks::Tasks::default().spawn("disk", disk.work());
             let config = self.config();
             Node::start(NodeParts {
                 ports: Ports::bind(&config).await?,
                 config,
                 store: drive,
                 directory: None,
-                incarnation: cfgserver_node::platform::random::hex::<16>()?,
+                incarnation: cfgserver_io::random::hex::<16>()?,
                 tuning: self.parts.tuning,
                 over_limit_max: 256,
                 witness: Some((self.parts.witness)(self.id)),
@@ -155,7 +154,7 @@ impl Machine {
         };
         let (asks, mut asked) = mpsc::unbounded_channel::<Write>();
         let handle = node.handle().clone();
-        cfgserver_node::platform::tasks::Tasks::default().spawn("admin", async move {
+        cfgserver_io::tasks::Tasks::default().spawn("admin", async move {
             while let Some(request) = asked.recv().await {
                 let answer = handle.write(request.clone()).await;
                 tracing::info!(target: "cfgserver::operator", ?request, ?answer, "asked");
@@ -332,7 +331,7 @@ impl Machine {
             log_level: LogLevel::Info,
             log_format: LogFormat::Text,
             strict_sentinel: false,
-            protected: cfgserver_node::node::Protection::Off,
+            protected: cfgserver_node::Protection::Off,
             read_policy: ReadPolicy::default(),
             probed_by: self.parts.probed_by,
             deny_scripts_reconfig: true,

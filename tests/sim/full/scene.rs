@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{Address, GroupId, NodeId, Sighting, Term};
-use cfgserver_core::core::state::{Entry, State};
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::testing::network_faults;
+use cfgserver_model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_state::{Entry, State};
 
 use super::clients::Clients;
 use super::ledger::Ledger;

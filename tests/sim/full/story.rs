@@ -3,10 +3,10 @@
 use std::fmt::{Debug, Write};
 use std::sync::{Arc, Mutex};
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{GroupId, RunId};
-use cfgserver_core::core::state::State;
-use cfgserver_node::testing::host::Host;
+use cfgserver_failover::planner::Order;
+use cfgserver_io::testing::host::Host;
+use cfgserver_model::{GroupId, RunId};
+use cfgserver_state::State;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};

@@ -9,10 +9,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cfgserver_core::core::api::AdminRequest;
-use cfgserver_core::core::model::{GroupId, NodeId, Timestamp};
-use cfgserver_node::cluster::consensus::Tuning;
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::testing::network_faults;
+use cfgserver_leader::messages::AdminRequest;
+use cfgserver_model::{GroupId, NodeId, Timestamp};
+use cfgserver_raft::consensus::Tuning;
+use cfgserver_test_support::chance::Chance;
+use trials::Trial;
+pub(super) use trials::names as trial_names;
 use turmoil::Sim;
 
 use super::clients::Clients;
@@ -23,7 +26,6 @@ use super::ledger::Ledger;
 use super::node::{self, Machine};
 use super::scene::Moment;
 use super::story::Story;
-use crate::chance::Chance;
 use crate::core::{Core, START};
 use crate::fact::Fact;
 use crate::invariants::{Invariants, Scene, lawful_wait_ms};
@@ -31,9 +33,6 @@ use crate::panics;
 use crate::record::Coverage;
 use crate::settings::Settings;
 use crate::world::setup;
-use trials::Trial;
-
-pub(super) use trials::names as trial_names;
 
 /// The groups must be set up, and well, within this.
 const SETUP_MS: u64 = 60_000;
@@ -412,7 +411,7 @@ impl SimulatedCluster {
 
     /// How long after the last fault all must be well.
     fn quiet_limit(&mut self) -> u64 {
-        let earliest = Timestamp(cfgserver_node::testing::host::EPOCH_MS + self.now() - START - machines::SKEW_MS);
+        let earliest = Timestamp(cfgserver_io::testing::host::EPOCH_MS + self.now() - START - machines::SKEW_MS);
         let lawful_ms = self.at_this_moment(|_, moment| lawful_wait_ms(moment, earliest));
         QUIET_MS + lawful_ms.min(3_600_000)
     }
@@ -437,8 +436,8 @@ impl SimulatedCluster {
     }
 }
 
-fn order_name(order: &cfgserver_core::core::failover_planner::Order) -> &'static str {
-    use cfgserver_core::core::failover_planner::Order;
+fn order_name(order: &cfgserver_failover::planner::Order) -> &'static str {
+    use cfgserver_failover::planner::Order;
     match order {
         Order::StepDown { .. } | Order::Yield { .. } | Order::TakeBack => "order: of a coordinated failover",
         Order::Promote => "order: promote",

@@ -1,8 +1,8 @@
 //! What an operator was told is done, is done: the write is in the committed log, and for ever.
 
-use cfgserver_core::core::api::{AdminRequest, Write, WriteReply};
-use cfgserver_core::core::model::FailoverKind;
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_leader::messages::{AdminRequest, Write, WriteReply};
+use cfgserver_model::FailoverKind;
+use cfgserver_state::{Command, Outcome};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -2,9 +2,9 @@
 //! of others, or follows the host name of the primary. The first event of that entry publishes the new address, and no
 //! client is sent to another address than the committed one.
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Event, EventKind, Group};
-use cfgserver_core::core::state::{Command, State};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Event, EventKind, Group};
+use cfgserver_state::{Command, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, FailoverKind, Group, Switch};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_model::{Address, FailoverKind, Group, Switch};
+use cfgserver_state::{Command, Outcome};
 
 use super::limits::KNOWN_MS;
 use super::{Invariant, Scene, nodes};

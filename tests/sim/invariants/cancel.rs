@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Epoch, Fault, GroupId};
-use cfgserver_core::core::state::{Command, Outcome, Rejection};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Epoch, Fault, GroupId};
+use cfgserver_state::{Command, Outcome, Rejection};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

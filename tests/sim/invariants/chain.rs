@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, GroupId, GroupName};
-use cfgserver_core::core::state::State;
+use cfgserver_model::{Address, GroupId, GroupName};
+use cfgserver_state::State;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, FailoverKind, Group, LinkState, NodeId, Verdict};
-use cfgserver_core::core::state::{Command, Outcome, Regions, State};
+use cfgserver_model::{Address, FailoverKind, Group, LinkState, NodeId, Verdict};
+use cfgserver_state::{Command, Outcome, Regions, State};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Epoch, Failover, FailoverKind, Group, GroupId, Term};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Address, Epoch, Failover, FailoverKind, Group, GroupId, Term};
+use cfgserver_state::{Command, Outcome};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::api::Write;
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, RunId};
-use cfgserver_core::core::planned_work::{MemberWish, PlannedRequest};
-use cfgserver_core::core::pools::{Split, SplitStage};
-use cfgserver_core::core::state::{Command, MembersChange, Outcome, PlannedWorkChange, State};
+use cfgserver_failover::planner::Order;
+use cfgserver_leader::messages::Write;
+use cfgserver_leader::planned_work::{MemberWish, PlannedRequest};
+use cfgserver_model::pools::{Split, SplitStage};
+use cfgserver_model::{Address, RunId};
+use cfgserver_state::{Command, MembersChange, Outcome, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use cfgserver_core::core::model::{Address, DrainStage, Group, PlannedWork};
-use cfgserver_core::core::state::{Command, Outcome, PlannedWorkChange, State};
+use cfgserver_model::{Address, DrainStage, Group, PlannedWork};
+use cfgserver_state::{Command, Outcome, PlannedWorkChange, State};
 
 use super::well::is_vouched_for;
 use super::{Invariant, Scene, nodes};
@@ -91,12 +91,7 @@ fn copies_are_left(scene: &dyn Scene, state: &State, hosts: &BTreeSet<IpAddr>) -
 }
 
 /// Another process runs there, and copies the primary.
-fn is_back(
-    scene: &dyn Scene,
-    state: &State,
-    address: Address,
-    before: Option<&cfgserver_core::core::model::RunId>,
-) -> bool {
+fn is_back(scene: &dyn Scene, state: &State, address: Address, before: Option<&cfgserver_model::RunId>) -> bool {
     let group: Option<&std::sync::Arc<Group>> = state.group_at(address);
     let Some((server, group)) = scene.server_at(address).zip(group) else {
         return false;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::Term;
+use cfgserver_model::Term;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

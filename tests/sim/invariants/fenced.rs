@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Epoch, FailoverKind, Group, GroupId, Term};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Epoch, FailoverKind, Group, GroupId, Term};
+use cfgserver_state::{Command, Outcome};
 
 use super::{Invariant, NodeScene, Scene, nodes};
 use crate::fact::Fact;

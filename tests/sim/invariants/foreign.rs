@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Group, GroupId};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Group, GroupId};
 
 use super::limits::Limit;
 use super::{Invariant, Scene};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{NodeId, Term};
+use cfgserver_model::{NodeId, Term};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

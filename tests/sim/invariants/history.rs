@@ -1,7 +1,7 @@
 //! Every change of a primary stands in the history of the cluster, under the revision that made it.
 
-use cfgserver_core::core::model::EventKind;
-use cfgserver_core::core::state::{HISTORY_LEVEL, Happened};
+use cfgserver_model::EventKind;
+use cfgserver_state::{HISTORY_LEVEL, Happened};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

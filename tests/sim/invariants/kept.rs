@@ -1,6 +1,6 @@
 //! A primary that is back is replaced for its data only by an instance that has writes which it lacks, and that is not stale itself.
 
-use cfgserver_core::core::model::FailoverKind;
+use cfgserver_model::FailoverKind;
 
 use super::limits::{KNOWN_MS, Limit};
 use super::old_data::stale_after_ms;

@@ -1,7 +1,7 @@
 //! Keys change their server only by a change that named the pool.
 
-use cfgserver_core::core::pools::{PoolConfig, PoolName};
-use cfgserver_core::core::state::Command;
+use cfgserver_model::pools::{PoolConfig, PoolName};
+use cfgserver_state::Command;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, EventKind, Group, GroupId, InstanceRef, RunId};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Address, EventKind, Group, GroupId, InstanceRef, RunId};
 
 use super::limits::{KNOWN_MS, Limit};
 use super::replaced::Replaced;

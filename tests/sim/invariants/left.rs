@@ -1,8 +1,8 @@
 //! An instance that has left its group stays away: no failover, repair or discovery brings it back, and once the faults are
 //! over it serves nobody who knows it as the primary. Only an operator has it join again.
 
-use cfgserver_core::core::model::{Address, FormerMember, Role};
-use cfgserver_core::core::state::{Command, PlannedWorkChange, State};
+use cfgserver_model::{Address, FormerMember, Role};
+use cfgserver_state::{Command, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

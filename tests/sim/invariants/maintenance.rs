@@ -1,9 +1,9 @@
 //! While automatic failover is off no failover is opened but by an operator, and no instance is repaired but those that a keeper has
 //! left behind. Where a wall clock jumped, nothing can be said about its end.
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Automatic, FailoverKind, Group, Timestamp};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Automatic, FailoverKind, Group, Timestamp};
+use cfgserver_state::{Command, Outcome};
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;

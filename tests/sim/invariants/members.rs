@@ -2,10 +2,10 @@
 //! are, and neither happens during a failover or while planned work is paused. Afterwards the group has the instances that are
 //! wanted, or the reason is shown.
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Group, GroupId, Membership, PlannedWork};
-use cfgserver_core::core::planned_work::MembersPhase;
-use cfgserver_core::core::state::{Command, MembersChange, Outcome, PlannedWorkChange, State};
+use cfgserver_failover::planner::Order;
+use cfgserver_leader::planned_work::MembersPhase;
+use cfgserver_model::{Group, GroupId, Membership, PlannedWork};
+use cfgserver_state::{Command, MembersChange, Outcome, PlannedWorkChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -3,8 +3,8 @@
 //!
 //! Redis shows that from 7.0 on, and not of append-only files. Of a primary that was restarted twice, it shows the last stream only.
 
-use cfgserver_core::core::model::{Automatic, Group, LinkState, Mode, NodeId, Verdict};
-use cfgserver_core::core::state::Command;
+use cfgserver_model::{Automatic, Group, LinkState, Mode, NodeId, Verdict};
+use cfgserver_state::Command;
 
 use super::limits::Limit;
 use super::{Invariant, Scene, nodes};

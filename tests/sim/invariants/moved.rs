@@ -1,8 +1,8 @@
 //! A command about a group is carried out only on the version that it was planned on; a promotion is complete only when
 //! the committed process says so.
 
-use cfgserver_core::core::model::{GroupId, Revision};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_model::{GroupId, Revision};
+use cfgserver_state::{Command, Outcome};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -1,7 +1,7 @@
 //! A replica that was restarted, and lacks a long stretch of the primary's writes, is not promoted before the wait that the operator has
 //! configured is over: the primary may be back with them.
 
-use cfgserver_core::core::model::{FailoverKind, Group};
+use cfgserver_model::{FailoverKind, Group};
 
 use super::well::has_data_of_another_group;
 use super::{Invariant, Scene, nodes};

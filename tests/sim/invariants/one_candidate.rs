@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, Epoch, GroupId, RunId};
+use cfgserver_model::{Address, Epoch, GroupId, RunId};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Epoch, GroupId, NodeId, ReconfStep, Stage, Term};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Address, Epoch, GroupId, NodeId, ReconfStep, Stage, Term};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

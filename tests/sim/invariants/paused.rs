@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Epoch, GroupId, Term};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Address, Epoch, GroupId, Term};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, GroupId, RunId, Stage};
-use cfgserver_core::core::state::Command;
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Address, GroupId, RunId, Stage};
+use cfgserver_state::Command;
 
 use super::replaced::Replaced;
 use super::{Invariant, Scene};
@@ -126,13 +126,13 @@ impl Promotion {
         &self,
         scene: &dyn Scene,
         command: &Command,
-        before: &cfgserver_core::core::state::State,
-        after: &cfgserver_core::core::state::State,
+        before: &cfgserver_state::State,
+        after: &cfgserver_state::State,
     ) -> Result<(), String> {
         let (Command::CompletePromotion { group, .. } | Command::CompleteSplit { group, .. }) = command else {
             return Ok(());
         };
-        let primary = |state: &cfgserver_core::core::state::State| state.group(*group).map(|group| group.primary);
+        let primary = |state: &cfgserver_state::State| state.group(*group).map(|group| group.primary);
         let (Some(from), Some(to)) = (primary(before), primary(after)) else {
             return Ok(());
         };

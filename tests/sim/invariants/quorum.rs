@@ -4,8 +4,8 @@
 //! Two ways in have rules of their own: a primary that says that it is a replica (one node's word is enough), and one
 //! that came back empty.
 
-use cfgserver_core::core::failover_planner::Elsewhere;
-use cfgserver_core::core::model::{FailoverKind, Group, NodeId, Role, Sighting, Verdict};
+use cfgserver_failover::planner::Elsewhere;
+use cfgserver_model::{FailoverKind, Group, NodeId, Role, Sighting, Verdict};
 
 use super::{Invariant, NodeScene, Scene, nodes};
 use crate::fact::Fact;

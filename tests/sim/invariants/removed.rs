@@ -8,9 +8,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::api::WriteReply;
-use cfgserver_core::core::model::{GroupId, Revision};
-use cfgserver_core::core::state::Outcome;
+use cfgserver_leader::messages::WriteReply;
+use cfgserver_model::{GroupId, Revision};
+use cfgserver_state::Outcome;
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Facts};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::{Address, Facts};
 
 use super::Scene;
 use super::limits::KNOWN_MS;

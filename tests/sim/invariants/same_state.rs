@@ -1,6 +1,6 @@
 //! The same log gives the same state, byte for byte: from the beginning, and from the records of any moment.
 
-use cfgserver_core::core::state::{State, apply};
+use cfgserver_state::{State, apply};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

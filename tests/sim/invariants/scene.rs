@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{Address, GroupId, NodeId, Sighting, Term};
-use cfgserver_core::core::planned_work::PlannedStatus;
-use cfgserver_core::core::state::{Entry, State};
+use cfgserver_leader::planned_work::PlannedStatus;
+use cfgserver_model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_state::{Entry, State};
 
 use crate::redis::{Fleet, Server};
 

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, GroupId};
-use cfgserver_core::core::planned_work::SplitRow;
-use cfgserver_core::core::pools::SplitStage;
-use cfgserver_core::core::state::{Command, Outcome, PlannedWorkChange, SplitChange, State};
+use cfgserver_leader::planned_work::SplitRow;
+use cfgserver_model::pools::SplitStage;
+use cfgserver_model::{Address, GroupId};
+use cfgserver_state::{Command, Outcome, PlannedWorkChange, SplitChange, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

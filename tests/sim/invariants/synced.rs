@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::GroupId;
+use cfgserver_failover::planner::Order;
+use cfgserver_model::GroupId;
 
 use super::replaced::Replaced;
 use super::{Invariant, Scene};

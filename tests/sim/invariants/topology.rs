@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{NodeId, Revision};
-use cfgserver_core::core::pools::{Pool, PoolName, Topology};
-use cfgserver_core::core::state::State;
+use cfgserver_model::pools::{Pool, PoolName, Topology};
+use cfgserver_model::{NodeId, Revision};
+use cfgserver_state::State;
 
 use super::{Invariant, Scene, nodes};
 use crate::fact::Fact;
@@ -20,7 +20,7 @@ pub(super) struct Documents {
 impl Documents {
     /// What a proxy gets now, compared with what others got.
     fn read(&mut self, state: &State, pool: &Pool) -> Result<(), String> {
-        let document: Topology = serde_json::from_slice(&Topology::document(state, pool)).unwrap();
+        let document: Topology = serde_json::from_slice(&state.topology_document(pool)).unwrap();
         let (name, version) = (&pool.name, pool.version);
         if document.version != version {
             return Err(format!(

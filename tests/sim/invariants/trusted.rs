@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::model::{Address, Group, GroupId, Identity, Member, RunId};
-use cfgserver_core::core::state::{Command, State};
+use cfgserver_model::{Address, Group, GroupId, Identity, Member, RunId};
+use cfgserver_state::{Command, State};
 
 use super::{Invariant, Scene};
 use crate::fact::Fact;

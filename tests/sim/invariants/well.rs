@@ -1,8 +1,8 @@
 //! Liveness. When the faults are over and an instance with recent data runs, the group has one primary, all its replicas follow that one,
 //! and all nodes agree. `chain` and `paused` check that clients know it and may write.
 
-use cfgserver_core::core::model::{Address, Automatic, Group, Identity, Mode, Timestamp};
-use cfgserver_core::core::state::{Regions, State};
+use cfgserver_model::{Address, Automatic, Group, Identity, Mode, Timestamp};
+use cfgserver_state::{Regions, State};
 
 use super::limits::{KNOWN_MS, Limit};
 use super::{Scene, brake, nodes};

@@ -3,9 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use cfgserver_core::core::joined::{
-    Batch, End, Found, Order, Question, Relay, Side, Stamp, Start, UNSETTLED, Units, Value,
-};
+use cfgserver_relay::{Batch, End, Found, Order, Question, Relay, Side, Stamp, Start, UNSETTLED, Units, Value};
 
 use super::server::{COMMAND_BYTES, Server};
 use super::world::World;

@@ -1,7 +1,7 @@
 //! What the relay's scripts do on a primary. Tests with real servers hold the scripts themselves.
 
 use bytes::Bytes;
-use cfgserver_core::core::joined::{Batch, Mark, Question, Signal, Stamp, Step, UNSETTLED, Value};
+use cfgserver_relay::{Batch, Mark, Question, Signal, Stamp, Step, UNSETTLED, Value};
 
 use super::server::Server;
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cfgserver_core::core::joined::is_own_key;
-use cfgserver_core::core::keepers::Ids;
+use cfgserver_relay::is_own_key;
+use cfgserver_state::keepers::Ids;
 
 pub(super) type Words = Vec<Bytes>;
 

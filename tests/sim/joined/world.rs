@@ -1,12 +1,12 @@
 //! Two primaries, their noters, the link and the relays. The seed decides who takes the next step, and what fails.
 
-use cfgserver_core::core::joined::{Filling, Found, Limits, Noter, Signal, Start, Wish};
-use cfgserver_core::core::keepers::Ids;
+use cfgserver_relay::{Filling, Found, Limits, Noter, Signal, Start, Wish};
+use cfgserver_state::keepers::Ids;
+use cfgserver_test_support::chance::Chance;
 
 use super::clients::Ledger;
 use super::process::Process;
 use super::server::{COMMAND_BYTES, Server, words};
-use crate::chance::Chance;
 use crate::record::{Coverage, Story};
 
 const BEGIN_MS: u64 = 100_000;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Node, NodeId, NodeRole, Term};
+use cfgserver_model::{Node, NodeId, NodeRole, Term};
 
 use super::{Log, Origin, Pending};
 use crate::core::Core;

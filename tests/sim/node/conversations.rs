@@ -13,26 +13,24 @@ mod wires;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use cfgserver_core::core::api::{WriteError, WriteReply};
-use cfgserver_core::core::conversations::{self, JobDone, KeptScan};
-use cfgserver_core::core::detection::AskError;
-use cfgserver_core::core::failover_planner::{FoundHost, OrderFault};
-use cfgserver_core::core::fleet::FleetRequest;
-use cfgserver_core::core::leadership::{ConnectionId, Job, News};
-use cfgserver_core::core::model::{Address, Facts, Group, GroupId, Host, Instant, NodeId, Term};
-use cfgserver_core::core::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
+use cfgserver_failover::detection::AskError;
+use cfgserver_failover::planner::{FoundHost, OrderFault};
+use cfgserver_leader::conversations::{self, JobDone, KeptScan};
+use cfgserver_leader::fleet::FleetRequest;
+use cfgserver_leader::leadership::{ConnectionId, Job, News};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
+use cfgserver_model::{Address, Facts, Group, GroupId, Host, Instant, NodeId, Term};
+pub(super) use context::Waiting;
+use context::Wish;
+pub(crate) use context::{Answer, Context};
 use futures_util::future::BoxFuture;
+pub(crate) use sockets::Sent;
+pub(super) use sockets::Sockets;
 
 use super::{Node, Waiter};
 use crate::core::Core;
 use crate::event::Event;
-
-pub(crate) use context::Answer;
-pub(crate) use context::Context;
-pub(super) use context::Waiting;
-use context::Wish;
-pub(crate) use sockets::Sent;
-pub(super) use sockets::Sockets;
 
 /// A conversation that is under way.
 pub(super) struct Task {

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::api::WriteReply;
-use cfgserver_core::core::model;
-use cfgserver_core::core::state::{State, differences};
-
-use crate::core::Core;
-use crate::event::Event;
+use cfgserver_leader::messages::WriteReply;
+use cfgserver_state::{State, differences};
 
 use super::Node;
+use crate::core::Core;
+use crate::event::Event;
 
 /// How long a starting node waits for a word of a leader.
 const GRACE_MS: u64 = 5_000;
@@ -100,7 +98,7 @@ impl Node {
         core.log.applied.insert(self.id, goal);
         if self.feed.ready() {
             let after = core.log.state_at(goal);
-            let events: Vec<model::Event> = if snapshot {
+            let events: Vec<cfgserver_model::Event> = if snapshot {
                 core.coverage.mark("node: snapshot");
                 differences(&self.state, &after)
             } else {
@@ -150,7 +148,7 @@ impl Node {
     }
 
     /// `pubsub::Hub::publish`: events first, then the state, then whoever watches it.
-    fn publish(&mut self, core: &mut Core, state: Arc<State>, events: Vec<model::Event>) {
+    fn publish(&mut self, core: &mut Core, state: Arc<State>, events: Vec<cfgserver_model::Event>) {
         core.publishing |= !events.is_empty();
         self.published.extend(events);
         self.lead_ms = self.lead_ms.max(state.header().now.0.saturating_sub(core.now));

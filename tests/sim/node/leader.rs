@@ -7,16 +7,15 @@ mod members;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_core::core::api::{WriteError, WriteReply};
-use cfgserver_core::core::conversations::{KeptScan, LeaderSees, OrderConnection};
-use cfgserver_core::core::leadership::{ConnectionId, LeaderEngine, Reset};
-use cfgserver_core::core::model::{GroupId, Instant, NodeId, Term};
-
-use crate::core::Core;
-use crate::event::Event;
+use cfgserver_leader::conversations::{KeptScan, LeaderSees, OrderConnection};
+use cfgserver_leader::leadership::{ConnectionId, LeaderEngine, Reset};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::{GroupId, Instant, NodeId, Term};
 
 use super::Node;
 use super::conversations::{Context, Sockets, Task, Waiting};
+use crate::core::Core;
+use crate::event::Event;
 
 const LEAVE_MS: u64 = 2_000;
 

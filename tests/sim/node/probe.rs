@@ -1,18 +1,17 @@
 //! Carries out what the real probe of an instance decides, in the world of a seed.
 
-use cfgserver_core::core::detection::{Cause, PingAnswer, ProbeLevel};
-use cfgserver_core::core::model::{Address, EventKind, GroupId, Instant, Verdict};
-use cfgserver_core::core::probing::{
+use cfgserver_failover::detection::{Cause, PingAnswer, ProbeLevel};
+use cfgserver_failover::probing::{
     Action, Change, Failure, FailureKind, Finding, Happening, InstanceProbe, Phase, Request, Slot, Turn,
 };
-use cfgserver_core::core::resp::Reply;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, EventKind, GroupId, Instant, Verdict};
 
+use super::Node;
 use crate::core::Core;
 use crate::event::{Event, ProbeAnswer, ProbeLink, Reached};
 use crate::fact::Fact;
 use crate::redis::{ConnName, Index, Owner};
-
-use super::Node;
 
 type Place = (GroupId, Address);
 

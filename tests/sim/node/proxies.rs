@@ -1,8 +1,8 @@
 //! What agents of proxies report to this node, and its way to the leader: `node::proxies`.
 
-use cfgserver_core::core::conversations::LeaderContext;
-use cfgserver_core::core::model::{Instant, NodeId};
-use cfgserver_core::core::proxies::{ProxyNews, ProxyReport, SeenProxy};
+use cfgserver_leader::conversations::LeaderContext;
+use cfgserver_model::{Instant, NodeId};
+use cfgserver_state::proxies::{ProxyNews, ProxyReport, SeenProxy};
 
 use super::Node;
 use crate::core::Core;

@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_core::core::detection::Probing;
-use cfgserver_core::core::model::{Address, GroupId, Instant, NodeId};
-use cfgserver_core::core::probing::{Action, GroupContext, Happening, ProbeSettings, Roster, RosterChange};
-use cfgserver_core::core::runtime_settings::RuntimeSettings;
-
-use crate::core::Core;
+use cfgserver_failover::detection::Probing;
+use cfgserver_failover::probing::{Action, GroupContext, Happening, ProbeSettings, Roster, RosterChange};
+use cfgserver_model::runtime_settings::RuntimeSettings;
+use cfgserver_model::{Address, GroupId, Instant, NodeId};
 
 use super::Node;
 use super::probe::Probe;
+use crate::core::Core;
 
 pub(super) struct Probes {
     wanted: Roster,

@@ -1,11 +1,10 @@
 //! This node's own stalls. The task that looks for them is not played: what it would have done is made up for.
 
-use cfgserver_core::core::model::Instant;
-use cfgserver_core::core::probing::{NodeHealth, ProbeSettings};
-
-use crate::core::Core;
+use cfgserver_failover::probing::{NodeHealth, ProbeSettings};
+use cfgserver_model::Instant;
 
 use super::Node;
+use crate::core::Core;
 
 /// Without a turn of a probe, it ran at least so often.
 const STEP_MS: u64 = 500;

@@ -3,14 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::detection::{VoteAck, VoteReport};
-use cfgserver_core::core::model::{GroupId, Instant, NodeId};
-use cfgserver_core::core::probing::VoteReporter;
-
-use crate::core::Core;
-use crate::event::Event;
+use cfgserver_failover::detection::{VoteAck, VoteReport};
+use cfgserver_failover::probing::VoteReporter;
+use cfgserver_model::{GroupId, Instant, NodeId};
 
 use super::Node;
+use crate::core::Core;
+use crate::event::Event;
 
 /// A message that is lost ends its connection: that is noticed before the limit for the answer.
 const LOST_MS: u64 = 500;

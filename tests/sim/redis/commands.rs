@@ -1,8 +1,8 @@
 //! What an instance does with the requests of an order link, word by word.
 
 use bytes::Bytes;
-use cfgserver_core::core::model::Address;
-use cfgserver_node::redis::Answer;
+use cfgserver_model::Address;
+use cfgserver_redis::Answer;
 
 use super::{ConnName, Fleet, Index, named_primary};
 use crate::pool::KEYS;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::detection::parse_info;
-use cfgserver_core::core::model::{Facts, Loaded};
+use cfgserver_failover::detection::parse_info;
+use cfgserver_model::{Facts, Loaded};
 
 use super::{Fleet, Index, Replica};
 
@@ -14,7 +14,7 @@ struct Shape {
     starts: u32,
     loading: bool,
     failing_over: bool,
-    follows: Option<cfgserver_core::core::model::Address>,
+    follows: Option<cfgserver_model::Address>,
     link_up: bool,
     syncing: bool,
     lineage: u32,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::keepers::{Backlog, Extent, KeptGroup, Offer, StreamRequest};
-use cfgserver_core::core::model::Address;
+use cfgserver_model::Address;
+use cfgserver_state::keepers::{Backlog, Extent, KeptGroup, Offer, StreamRequest};
 
 use super::{Fleet, Index, NOWHERE, Replica, Server};
 

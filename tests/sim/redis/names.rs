@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_core::core::model::{Address, Group};
+use cfgserver_model::{Address, Group};
 
 use super::{Fleet, Index};
 

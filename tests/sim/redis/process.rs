@@ -1,6 +1,6 @@
 //! An instance's process ends, and another begins: what is kept on disk, and what nobody knows any more.
 
-use cfgserver_core::core::model::Address;
+use cfgserver_model::Address;
 
 use super::ledger::Content;
 use super::{Fleet, Index, Replica};

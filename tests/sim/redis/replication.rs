@@ -1,6 +1,6 @@
 //! Replication: who copies what from whom, and what becomes of the data.
 
-use cfgserver_node::redis::Answer;
+use cfgserver_redis::Answer;
 
 use super::ledger::Content;
 use super::server::Copied;
@@ -372,13 +372,7 @@ impl Fleet {
     }
 
     /// SLAVEOF somebody.
-    pub(crate) fn become_replica(
-        &mut self,
-        who: Index,
-        of: cfgserver_core::core::model::Address,
-        ordered: bool,
-        now: u64,
-    ) {
+    pub(crate) fn become_replica(&mut self, who: Index, of: cfgserver_model::Address, ordered: bool, now: u64) {
         if self.servers[who].follows == Some(of) {
             return;
         }
@@ -392,13 +386,7 @@ impl Fleet {
     }
 
     /// FAILOVER: writes are held back until the replica has told that it has everything.
-    pub(crate) fn fail_over(
-        &mut self,
-        who: Index,
-        target: cfgserver_core::core::model::Address,
-        ms: u64,
-        now: u64,
-    ) -> Answer {
+    pub(crate) fn fail_over(&mut self, who: Index, target: cfgserver_model::Address, ms: u64, now: u64) -> Answer {
         let server = &self.servers[who];
         if !server.is_primary() {
             return Answer::error("ERR FAILOVER is not valid when server is a replica.");

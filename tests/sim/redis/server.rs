@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::model::{Address, NodeId, RunId, Term};
+use cfgserver_model::{Address, NodeId, RunId, Term};
 
 use super::{Index, Keeping};
 

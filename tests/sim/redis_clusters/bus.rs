@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::model::Address;
+use cfgserver_model::Address;
 
 use super::server::{Id, Index, Peer};
 use super::world::{Event, World};

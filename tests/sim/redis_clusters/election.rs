@@ -1,6 +1,6 @@
 //! Elections and manual failovers, with the defect of Redis: a replica keeps the votes and the time of its last election.
 
-use cfgserver_core::core::model::PromotionKind;
+use cfgserver_model::PromotionKind;
 
 use super::bus::{Header, Kind};
 use super::server::{Index, Server};

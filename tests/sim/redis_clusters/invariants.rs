@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cfgserver_core::core::model::{Mode, PlannedWork, PromotionKind, Setting};
+use cfgserver_model::{Mode, PlannedWork, PromotionKind, Setting};
 
 use super::replies::node_id;
 use super::server::{Id, Index, Server, Write};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use cfgserver_core::core::conversations::{
+use cfgserver_failover::detection::parse_info;
+use cfgserver_leader::conversations::{
     InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
 };
-use cfgserver_core::core::detection::parse_info;
-use cfgserver_core::core::model::{Address, Facts, InstanceLogin, NodeId, Term};
-use cfgserver_core::core::resp::{Reply, request};
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Address, Facts, InstanceLogin, NodeId, Term};
 use futures_util::future::BoxFuture;
 
 use super::server::{Index, Power};

@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cfgserver_core::core::api::{WriteError, WriteReply};
-use cfgserver_core::core::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderSees, OrderLinks};
-use cfgserver_core::core::keepers::Keepers;
-use cfgserver_core::core::model::{
+use cfgserver_leader::conversations::{ClusterWatch, FormerClients, LeaderContext, LeaderSees, OrderLinks};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::planned_work::{PlannedStep, PlannedWatch};
+use cfgserver_leader::rollout::KnownSettings;
+use cfgserver_model::{
     Address, By, GroupId, HostName, Instant, NodeId, RedisClusterName, Sighting, Sightings, Term, Times, Timestamp,
 };
-use cfgserver_core::core::planned_work::{PlannedStep, PlannedWatch};
-use cfgserver_core::core::proxies::Registry;
-use cfgserver_core::core::redis_clusters::KnownClusters;
-use cfgserver_core::core::rollout::KnownSettings;
-use cfgserver_core::core::state::{Command, State};
+use cfgserver_redis_cluster::KnownClusters;
+use cfgserver_state::keepers::Keepers;
+use cfgserver_state::proxies::Registry;
+use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
 use super::links::Links;

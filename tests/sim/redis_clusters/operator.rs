@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
-use cfgserver_core::core::api::{WriteError, WriteReply};
-use cfgserver_core::core::conversations::{apply_fleet, plan_work};
-use cfgserver_core::core::fleet::FleetRequest;
-use cfgserver_core::core::model::{
+use cfgserver_leader::conversations::{apply_fleet, plan_work};
+use cfgserver_leader::fleet::FleetRequest;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::planned_work::{BalanceRequest, DrainRequest, PlannedRequest};
+use cfgserver_model::{
     Address, DrainStage, Mode, PlannedWork, PromotionKind, RedisClusterConfig, ReplaceAfter, Setting,
 };
-use cfgserver_core::core::planned_work::{BalanceRequest, DrainRequest, PlannedRequest};
-use cfgserver_core::core::redis_clusters::{ClusterAction, ClusterRequest};
-use cfgserver_core::core::state::{Command, PlannedWorkChange, RedisClusterChange};
+use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
+use cfgserver_state::{Command, PlannedWorkChange, RedisClusterChange};
 
 use super::node::{NODES, name};
 use super::server::{Index, Power, Server};

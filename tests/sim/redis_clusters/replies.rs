@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use cfgserver_core::core::conversations::Request;
-use cfgserver_core::core::model::{Address, ClusterNodeId, PromotionKind};
-use cfgserver_core::core::resp::Reply;
+use cfgserver_leader::conversations::Request;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, ClusterNodeId, PromotionKind};
 
 use super::bus::Kind;
 use super::server::{Id, Index, Server};

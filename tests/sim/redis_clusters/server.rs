@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_core::core::model::Address;
+use cfgserver_model::Address;
 
 use super::election::Election;
 use super::slots::SlotState;

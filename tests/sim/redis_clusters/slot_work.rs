@@ -1,8 +1,8 @@
 //! The episodes about slots: a resharding with a death in it, and slots that another program leaves open.
 
-use cfgserver_core::core::model::Measure;
-use cfgserver_core::core::redis_clusters::ClusterAction;
-use cfgserver_core::core::state::{Command, RedisClusterChange};
+use cfgserver_model::Measure;
+use cfgserver_redis_cluster::ClusterAction;
+use cfgserver_state::{Command, RedisClusterChange};
 
 use super::node::name;
 use super::operator::Operator;

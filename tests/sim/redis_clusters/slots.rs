@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{Address, Slots};
-use cfgserver_core::core::resp::Reply;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Slots};
 
 use super::bus::{Header, Kind};
 use super::replies::long;

@@ -5,9 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::Waker;
 
-use cfgserver_core::core::api::WriteReply;
-use cfgserver_core::core::model::{Address, Node, NodeId, PlannedWork, RedisCluster, Term, Timestamp};
-use cfgserver_core::core::state::{self, Command, Entry, LEVEL, PlannedWorkChange, RedisClusterChange, State};
+use cfgserver_leader::messages::WriteReply;
+use cfgserver_model::{Address, Node, NodeId, PlannedWork, RedisCluster, Term, Timestamp};
+use cfgserver_state::{Command, Entry, LEVEL, PlannedWorkChange, RedisClusterChange, State};
+use cfgserver_test_support::chance::Chance;
 
 use super::bus::Message;
 use super::invariants::Ledger;
@@ -15,7 +16,6 @@ use super::node::{Context, NODES};
 use super::server::{Index, Peer, Server, Write};
 use super::slots::SlotLedger;
 use super::tasks::Task;
-use crate::chance::Chance;
 use crate::record::{Coverage, Story};
 
 /// The name of the Redis Cluster.
@@ -240,7 +240,7 @@ impl World {
     pub(super) fn commit(&mut self, command: Command) -> WriteReply {
         self.tell("log", || in_words(&command));
         let state = Arc::make_mut(&mut self.state);
-        let outcome = state::apply(state, &Entry::new(command, Timestamp(self.now))).outcome;
+        let outcome = cfgserver_state::apply(state, &Entry::new(command, Timestamp(self.now))).outcome;
         let revision = state.revision();
         self.wake_watchers();
         WriteReply::Outcome { outcome, revision }

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use cfgserver_core::core::model::{Address, GroupId, NodeId, Sighting, Term};
-use cfgserver_core::core::planned_work::PlannedStatus;
-use cfgserver_core::core::state::{Entry, State};
+use cfgserver_leader::planned_work::PlannedStatus;
+use cfgserver_model::{Address, GroupId, NodeId, Sighting, Term};
+use cfgserver_state::{Entry, State};
 
+use super::group_name;
 use crate::clients::Clients;
 use crate::core::Core;
 use crate::invariants::{Listener, NodeScene, ProxyScene, Scene};
 use crate::node::Node;
 use crate::redis::Fleet;
-
-use super::group_name;
 
 /// The parts of the world that a rule looks at.
 pub(super) struct Stage<'a> {

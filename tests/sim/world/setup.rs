@@ -2,20 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::fleet::{InstanceFacts, Surroundings, plan};
-use cfgserver_core::core::model::{
+use cfgserver_leader::fleet::{InstanceFacts, Surroundings, plan};
+use cfgserver_leader::planned_work::{GroupData, Newcomers};
+use cfgserver_model::{
     Address, ClusterId, FailoverRegion, GroupName, HostName, Identity, Lineage, Mode, NodeRole, Setting,
 };
-use cfgserver_core::core::planned_work::{GroupData, Newcomers};
-use cfgserver_core::core::state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, SharedSetting, State};
+use cfgserver_state::{AppliedFile, Command, FleetChange, LEVEL, MemberFacts, SharedSetting, State};
 
 use super::group_name;
 use crate::core::{Core, START};
-use crate::keepers;
 use crate::log::Members;
 use crate::node::{WALL, peer};
-use crate::pool;
 use crate::redis::{Replica, Server};
+use crate::{keepers, pool};
 
 /// Instances without a group, for each group; and the last part of the first one's address.
 pub(crate) const SPARES: usize = 3;

@@ -3,8 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use cfgserver_test_support::client::Value;
+
 use super::restarts::forgive_redis_6;
-use crate::client::Value;
 use crate::moment::within;
 use crate::operate::checks::MISSING;
 use crate::operate::clients::look;

@@ -4,10 +4,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cfgserver_test_support::checkers::writes::Write;
+
 use crate::moment::{last, ms, within};
 use crate::operate::design::{ACCEPT_LOSS, ACCEPT_LOSS_MS, has_writer, region_of};
 use crate::operate::run::{REPLICATED_MS, Run};
-use crate::writes::Write;
 
 /// How long clients write after the snapshot. One from the last seconds of the primary would be promoted at once.
 const WRITES_MS: u64 = 8_000;

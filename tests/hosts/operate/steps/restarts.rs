@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::client::Value;
+use cfgserver_test_support::client::Value;
+
 use crate::moment::{last, ms, within};
 use crate::node::Node;
 use crate::operate::design::region_of;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::world::{Client, now};
+use cfgserver_test_support::{Client, now};
 
 /// As many copies as the group had before it moved.
 const COPIES: usize = 2;

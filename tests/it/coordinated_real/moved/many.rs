@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use super::{NEW_HOSTS, begin_move, wait_moved};
-use crate::coordinated_real::drained::{group, monitor, run, start};
-use crate::coordinated_real::writer::{Writer, lost};
-use crate::world::{
+use cfgserver_test_support::{
     Cluster, FAILOVER, Group, Heard, Lab, Redis, Subscriber, bench_limit, now, number_from_environment, wait_for,
     wait_until,
 };
+
+use super::{NEW_HOSTS, begin_move, wait_moved};
+use crate::coordinated_real::drained::{group, monitor, run, start};
+use crate::coordinated_real::writer::{Writer, lost};
 
 /// How much longer the last of many primaries may take, on a machine that does other things too.
 const SLOWER_MAX: Duration = Duration::from_secs(2);

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use cfgserver_test_support::{FAILOVER, Lab, holds_for, is_long_run, number_from_environment, release, wait_until};
+
 use super::regions::{BJ, NJ, Regions};
 use super::writers::Writers;
-use crate::world::{FAILOVER, Lab, holds_for, is_long_run, number_from_environment, release, wait_until};
 
 fn joined(lab: &Lab) -> Regions {
     Regions::joined(lab, Path::new("redis-server"), 1)
@@ -13,9 +14,12 @@ fn joined(lab: &Lab) -> Regions {
 #[track_caller]
 fn wait_status(regions: &Regions, part: &str) {
     let mut text = String::new();
-    let began = crate::world::now();
+    let began = cfgserver_test_support::now();
     while !text.contains(part) {
-        assert!(crate::world::now() - began < FAILOVER, "no {part:?} in {text}");
+        assert!(
+            cfgserver_test_support::now() - began < FAILOVER,
+            "no {part:?} in {text}"
+        );
         std::thread::sleep(std::time::Duration::from_millis(200));
         text = regions.run(&["status"]).1;
     }

@@ -2,9 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use cfgserver_test_support::{
+    FAILOVER, Lab, Node, Redis, Value, cfgserver, contents, differences, now, shown, wait_until,
+};
+
 use super::super::Keeper;
 use crate::status::real::{EAST, WEST};
-use crate::world::{FAILOVER, Lab, Node, Redis, Value, cfgserver, contents, differences, now, shown, wait_until};
 
 pub(super) const BJ: usize = 0;
 pub(super) const NJ: usize = 1;

@@ -1,12 +1,14 @@
 //! Clients that write to the same few keys in both regions.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use cfgserver_test_support::{Client, FAILOVER, conflicting_write, wait_until};
+
 use super::regions::Regions;
-use crate::world::{Client, FAILOVER, conflicting_write, wait_until};
 
 #[derive(Default)]
 struct Shared {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 
 use bytes::BytesMut;
-use cfgserver::core::resp::{Decoder, Limits};
+use cfgserver_model::resp::{Decoder, Limits};
 
 use super::script::{self, Case, Kind, Line, Proxy};
 use super::{Action, Double, Player};

@@ -1,6 +1,6 @@
 //! Where the primaries are, for the test that looks for their addresses in replies.
 
-use cfgserver::core::model::Address;
+use cfgserver_model::Address;
 
 use super::TranscriptNode;
 

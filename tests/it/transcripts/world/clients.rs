@@ -1,7 +1,7 @@
 //! The connections of the node: the one of the transcript, and others that are only listed.
 
-use cfgserver::core::access::{DenialLog, LoggedDenial};
-use cfgserver::core::view::Clients;
+use cfgserver_api::view::Clients;
+use cfgserver_model::access::{DenialLog, LoggedDenial};
 
 pub(super) struct OneClient<'a> {
     pub(super) lines: String,

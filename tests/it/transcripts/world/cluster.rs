@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::api::PeerStatus;
-use cfgserver::core::model::{Node, NodeId, NodeRole};
-use cfgserver::core::state::Command;
+use cfgserver_leader::messages::PeerStatus;
+use cfgserver_model::{Node, NodeId, NodeRole};
+use cfgserver_state::Command;
 
 use super::{TranscriptNode, my_id};
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::model::{FailoverKind, ReconfStep};
-use cfgserver::core::state::{Command, SwitchProof};
+use cfgserver_model::{FailoverKind, ReconfStep};
+use cfgserver_state::{Command, SwitchProof};
 
 use super::{TranscriptNode, lineage, run_id};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::api::{Monitoring, WriteError, WriteReply};
-use cfgserver::core::model::HostName;
-use cfgserver::core::state::Command;
+use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_model::HostName;
+use cfgserver_state::Command;
 
 use super::TranscriptNode;
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver::core::api::{WriteError, WriteReply};
-use cfgserver::core::fleet::{FleetRequest, InstanceFacts, Surroundings, plan};
-use cfgserver::core::model::GroupName;
-use cfgserver::core::planned_work::GroupData;
-use cfgserver::core::pools::{PoolConfig, PoolName, PoolServer, ServerName};
-use cfgserver::core::ring::{Distribution, HashTag, KeyHash, Rules};
-use cfgserver::core::state::{Command, FleetChange, PoolChange};
+use cfgserver_leader::fleet::{FleetRequest, InstanceFacts, Surroundings, plan};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::planned_work::GroupData;
+use cfgserver_model::GroupName;
+use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules};
+use cfgserver_state::{Command, FleetChange, PoolChange};
 
 use super::TranscriptNode;
 

@@ -1,7 +1,7 @@
 //! The proxies that the node of a transcript knows. It leads.
 
-use cfgserver::core::api::WriteReply;
-use cfgserver::core::proxies::{KnownProxies, ProxyRequest, Registry};
+use cfgserver_leader::messages::WriteReply;
+use cfgserver_state::proxies::{KnownProxies, ProxyRequest, Registry};
 
 use super::TranscriptNode;
 

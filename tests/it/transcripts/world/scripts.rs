@@ -1,7 +1,7 @@
 //! The scripts of a transcript's node.
 
-use cfgserver::core::model::Instant;
-use cfgserver::core::scripts::{End, JobId, Pending, Queue};
+use cfgserver_model::Instant;
+use cfgserver_state::scripts::{End, JobId, Pending, Queue};
 
 /// Scripts that run or wait.
 #[derive(Default)]

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::foreign_sentinels::Foreigners;
-use cfgserver::core::model::{
+use cfgserver_api::view::Knowledge;
+use cfgserver_model::runtime_settings::RuntimeSettings;
+use cfgserver_model::{
     Address, Aof, Copied, Event, EventKind, Facts, GroupId, InstanceRef, Instant, LinkState, Loaded, MemorySizes,
     RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
 };
-use cfgserver::core::proxies::SeenProxy;
-use cfgserver::core::runtime_settings::RuntimeSettings;
-use cfgserver::core::sentinel::{Around, publish_around};
-use cfgserver::core::view::Knowledge;
+use cfgserver_state::foreign_sentinels::Foreigners;
+use cfgserver_state::proxies::SeenProxy;
+use cfgserver_state::sentinel::{Around, publish_around};
 
 use super::{TranscriptNode, lineage, run_id};
 

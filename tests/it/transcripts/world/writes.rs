@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver::core::api::{Write, WriteError, WriteReply};
-use cfgserver::core::keepers::KeeperRequest;
-use cfgserver::core::model::{Address, GroupId, Instant, Sighting, Times};
-use cfgserver::core::planned_work::{Observed, PlannedRequest, check_drain};
-use cfgserver::core::state::Outcome;
+use cfgserver_leader::messages::{Write, WriteError, WriteReply};
+use cfgserver_leader::planned_work::{Observed, PlannedRequest, check_drain};
+use cfgserver_model::{Address, GroupId, Instant, Sighting, Times};
+use cfgserver_state::Outcome;
+use cfgserver_state::keepers::KeeperRequest;
 
 use super::TranscriptNode;
 

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_core::core::model::Event;
-use cfgserver_core::core::state::State;
-use cfgserver_node::cluster::consensus::{ApplySink, Tuning};
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::testing::network_faults;
+use cfgserver_model::Event;
+use cfgserver_raft::consensus::{ApplySink, Tuning};
+use cfgserver_state::State;
 
 use super::{Clients, Plan};
 use crate::core::START;
@@ -69,7 +69,7 @@ pub(crate) fn a_dead_primary_is_replaced() {
         let witness = newest.clone();
         let parts = Parts {
             founding: node::founders(3),
-            probed_by: cfgserver_core::core::detection::Probing::default(),
+            probed_by: cfgserver_failover::detection::Probing::default(),
             tuning: Tuning::default(),
             witness: Arc::new(move |_| witness.clone()),
         };

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver_core::core::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
-use cfgserver_node::platform::net::{Stream, connect};
+use cfgserver_io::net::{Stream, connect};
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// How long a connection may take.

@@ -1,12 +1,12 @@
 //! What clients write down.
 
+use cfgserver_linearizability::Histories;
+
+use super::Plan;
 use crate::core::START;
 use crate::fact::Fact;
 use crate::invariants::{Listener, ProxyScene};
-use crate::linear::Histories;
 use crate::record::Coverage;
-
-use super::Plan;
 
 pub(super) struct Notes {
     pub(super) plan: Plan,

@@ -3,13 +3,13 @@
 
 use std::net::SocketAddr;
 
-use cfgserver_core::core::resp::Reply;
+use cfgserver_linearizability::asked;
+use cfgserver_model::resp::Reply;
+use cfgserver_test_support::chance::Chance;
 
 use super::Clients;
 use super::line::{Line, sleep_ms};
 use super::notes::now;
-use crate::chance::Chance;
-use crate::linear::asked;
 
 /// After so long without an answer an operator goes away. Longer than a node takes to say that it does not know.
 const ANSWER_MS: u64 = 12_000;

@@ -6,16 +6,16 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-use cfgserver_core::core::model::GroupName;
-use cfgserver_core::core::resp::Reply;
-use cfgserver_node::platform::net::{Stream, connect};
+use cfgserver_io::net::{Stream, connect};
+use cfgserver_model::GroupName;
+use cfgserver_model::resp::Reply;
+use cfgserver_test_support::chance::Chance;
+use cfgserver_test_support::proxies::{Action, Bdrp, Double, Netease};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Sleep;
 
 use super::Clients;
 use super::line::{Line, sleep_ms, text};
-use crate::chance::Chance;
-use crate::doubles::{Action, Bdrp, Double, Netease};
 use crate::fact::{Cause, Fact};
 use crate::invariants::ProxyScene;
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use cfgserver_core::core::model::{Address, GroupName};
-use cfgserver_core::core::resp::Reply;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, GroupName};
+use cfgserver_test_support::chance::Chance;
 
 use super::Clients;
 use super::line::{Line, sleep_ms, text};
-use crate::chance::Chance;
 use crate::fact::Fact;
 
 /// An answer that does not come for so long does not come.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver_core::core::model::Address;
-use cfgserver_core::core::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
-use cfgserver_node::platform::net::{Stream, connect};
-use cfgserver_node::testing::host::Host;
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::net::{Stream, connect};
+use cfgserver_io::testing::host::Host;
+use cfgserver_io::testing::network_faults;
+use cfgserver_model::Address;
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use turmoil::{Builder, Sim};

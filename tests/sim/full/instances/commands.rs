@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::Address;
-use cfgserver_core::core::resp::{Protocol, Reply};
-use cfgserver_node::redis::Answer;
+use cfgserver_failover::planner::Order;
+use cfgserver_model::Address;
+use cfgserver_model::resp::{Protocol, Reply};
+use cfgserver_redis::Answer;
 
 use super::stage::{Stage, Wire};
 use super::talk::Talk;

@@ -1,6 +1,6 @@
 //! What goes wrong with instances.
 
-use cfgserver_core::core::model::Address;
+use cfgserver_model::Address;
 
 use super::Instances;
 use crate::redis::Index;

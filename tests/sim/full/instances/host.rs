@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use cfgserver_core::core::resp::{Decoder, Limits, Reply, encode};
+use cfgserver_model::resp::{Decoder, Limits, Reply, encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Notify;
 use turmoil::net::{TcpListener, TcpStream};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, FailoverKind, GroupId, Stage as Step};
-use cfgserver_core::core::state::State;
-use cfgserver_node::testing::network_faults;
+use cfgserver_failover::planner::Order;
+use cfgserver_io::testing::network_faults;
+use cfgserver_model::{Address, FailoverKind, GroupId, Stage as Step};
+use cfgserver_state::State;
 use tokio::sync::Notify;
 
 use crate::core::START;

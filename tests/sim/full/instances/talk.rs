@@ -1,6 +1,6 @@
 //! One connection: what it has queued, and what it may ask.
 
-use cfgserver_core::core::resp::{Protocol, Reply, Request};
+use cfgserver_model::resp::{Protocol, Reply, Request};
 
 use super::stage::Stage;
 

@@ -6,25 +6,25 @@ use super::super::faults::Undo;
 use super::SimulatedCluster;
 
 impl SimulatedCluster {
-    pub(in crate::full) fn instance_addresses(&self) -> Vec<IpAddr> {
+    pub(crate) fn instance_addresses(&self) -> Vec<IpAddr> {
         self.instances
             .look(|fleet| fleet.servers.iter().map(|server| server.address.ip).collect())
     }
 
     /// The primary of a group, as the cluster has it.
-    pub(in crate::full) fn primary_of(&self, group: usize) -> Option<usize> {
+    pub(crate) fn primary_of(&self, group: usize) -> Option<usize> {
         let state = self.ledger.state();
         let name = crate::world::group_name(group);
         let primary = state.group_named(name.as_str())?.primary;
         self.instances.look(|fleet| fleet.at(primary))
     }
 
-    pub(in crate::full) fn any_instance(&mut self) -> usize {
+    pub(crate) fn any_instance(&mut self) -> usize {
         let count = self.instances.look(|fleet| fleet.servers.len());
         self.chance.index(count)
     }
 
-    pub(in crate::full) fn crash_instance(&mut self, who: usize, keeps_data: bool, lasts: u64) -> bool {
+    pub(crate) fn crash_instance(&mut self, who: usize, keeps_data: bool, lasts: u64) -> bool {
         if !self.instances.look(|fleet| fleet.servers[who].running) {
             return false;
         }
@@ -33,16 +33,16 @@ impl SimulatedCluster {
         true
     }
 
-    pub(in crate::full) fn instance_up(&mut self, who: usize, keeps_data: bool) {
+    pub(crate) fn instance_up(&mut self, who: usize, keeps_data: bool) {
         self.instances.restart(who, keeps_data, self.settings.load_ms);
     }
 
-    pub(in crate::full) fn hang_instance(&mut self, who: usize, lasts: u64) -> bool {
+    pub(crate) fn hang_instance(&mut self, who: usize, lasts: u64) -> bool {
         self.instances.hang(who, lasts);
         true
     }
 
-    pub(in crate::full) fn instance_host_down(&mut self, who: usize, lasts: u64) -> bool {
+    pub(crate) fn instance_host_down(&mut self, who: usize, lasts: u64) -> bool {
         if !self.instances.look(|fleet| fleet.servers[who].host_up) {
             return false;
         }
@@ -51,12 +51,12 @@ impl SimulatedCluster {
         true
     }
 
-    pub(in crate::full) fn instance_host_up(&mut self, who: usize) {
+    pub(crate) fn instance_host_up(&mut self, who: usize) {
         self.instances.host_up(who, self.settings.load_ms);
     }
 
     /// Somebody promotes another member with a client of Redis, and turns the primary, or forgets that.
-    pub(in crate::full) fn moved_by_hand(&mut self, primary: usize) -> bool {
+    pub(crate) fn moved_by_hand(&mut self, primary: usize) -> bool {
         let who = self.any_instance();
         let able = self.instances.look(|fleet| {
             let server = &fleet.servers[who];
@@ -73,7 +73,7 @@ impl SimulatedCluster {
     }
 
     /// Another process, with data of another group or of nobody here, takes the address of a member.
-    pub(in crate::full) fn stranger(&mut self, who: usize, lasts: u64) -> bool {
+    pub(crate) fn stranger(&mut self, who: usize, lasts: u64) -> bool {
         let other = self.chance.index(self.settings.groups.len());
         let theirs = self.primary_of(other).and_then(|primary| {
             self.instances.look(|fleet| {
@@ -89,7 +89,7 @@ impl SimulatedCluster {
         true
     }
 
-    pub(in crate::full) fn cut_replication(&mut self, who: usize, lasts: u64) -> bool {
+    pub(crate) fn cut_replication(&mut self, who: usize, lasts: u64) -> bool {
         let count = self.instances.look(|fleet| fleet.servers.len());
         for other in (0..count).filter(|other| *other != who) {
             self.instances.cut_replication(who, other);
@@ -99,7 +99,7 @@ impl SimulatedCluster {
         true
     }
 
-    pub(in crate::full) fn mend_replication(&mut self) {
+    pub(crate) fn mend_replication(&mut self) {
         self.instances.mend_all();
     }
 

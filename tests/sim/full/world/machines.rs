@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cfgserver_core::core::api::AdminRequest;
-use cfgserver_core::core::model::{NodeId, NodeRole};
-use cfgserver_node::cluster::consensus::Tuning;
-use cfgserver_node::cluster::peers::RoundTrip;
-use cfgserver_node::node::Founding;
-use cfgserver_node::testing::network_faults;
+use cfgserver_io::testing::network_faults;
+use cfgserver_leader::messages::AdminRequest;
+use cfgserver_model::{NodeId, NodeRole};
+use cfgserver_node::Founding;
+use cfgserver_raft::consensus::Tuning;
+use cfgserver_raft::peers::RoundTrip;
 
 use super::super::clients::MACHINE;
 use super::super::disk::Disk;
@@ -96,7 +96,7 @@ impl SimulatedCluster {
     }
 
     /// The members of the cluster.
-    pub(in crate::full) fn members(&self) -> Vec<NodeId> {
+    pub(crate) fn members(&self) -> Vec<NodeId> {
         let state = self.ledger.state();
         let members: Vec<NodeId> = state.nodes().keys().copied().collect();
         if members.is_empty() {
@@ -105,13 +105,13 @@ impl SimulatedCluster {
         members
     }
 
-    pub(in crate::full) fn any_member(&mut self) -> NodeId {
+    pub(crate) fn any_member(&mut self) -> NodeId {
         let members = self.members();
         *self.chance.pick(&members)
     }
 
     /// A node that leads, as it believes.
-    pub(in crate::full) fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         let leads = |machine: &&Machine| {
             let process = machine.running();
             process.is_some_and(|process| process.handle.leadership().borrow().me)
@@ -119,7 +119,7 @@ impl SimulatedCluster {
         self.machines.iter().find(leads).map(|machine| machine.id)
     }
 
-    pub(in crate::full) fn node_addresses(&self) -> Vec<IpAddr> {
+    pub(crate) fn node_addresses(&self) -> Vec<IpAddr> {
         self.machines.iter().map(|machine| node::address(machine.id)).collect()
     }
 
@@ -136,7 +136,7 @@ impl SimulatedCluster {
 /// Processes that end and begin.
 impl SimulatedCluster {
     /// The process is killed, or its machine loses its power; it is back after a while.
-    pub(in crate::full) fn goes_down(&mut self, id: NodeId, power: bool, lasts: u64) -> bool {
+    pub(crate) fn goes_down(&mut self, id: NodeId, power: bool, lasts: u64) -> bool {
         if !self.is_up(id) {
             return false;
         }
@@ -179,13 +179,13 @@ impl SimulatedCluster {
             self.dark.insert(id, ways);
         } else {
             network_faults::refuse(at, true);
-            cfgserver_node::platform::net::orphan(at, &mute);
+            cfgserver_io::net::orphan(at, &mute);
         }
         self.conditions.insert(id, Condition::Down);
         self.changed();
     }
 
-    pub(in crate::full) fn boot(&mut self, id: NodeId) {
+    pub(crate) fn boot(&mut self, id: NodeId) {
         if self.conditions.get(&id) != Some(&Condition::Down) {
             return;
         }
@@ -194,14 +194,14 @@ impl SimulatedCluster {
         network_faults::refuse(at, false);
         if let Some(ways) = self.dark.remove(&id) {
             ways.into_iter().for_each(|way| self.cuts.restore(way));
-            cfgserver_node::platform::net::forget(at);
+            cfgserver_io::net::forget(at);
         }
         self.conditions.insert(id, Condition::Up);
         self.sim.bounce(at);
     }
 
     /// It is stopped in good order, and started again.
-    pub(in crate::full) fn stops(&mut self, id: NodeId, lasts: u64) -> bool {
+    pub(crate) fn stops(&mut self, id: NodeId, lasts: u64) -> bool {
         let can = self.is_up(id) && self.machine(id).running().is_some() && !self.machine(id).host.is_stopped();
         if can {
             self.tell("world", &format!("node {id} is stopped for {lasts} ms"));
@@ -241,7 +241,7 @@ impl SimulatedCluster {
         Ok(())
     }
 
-    pub(in crate::full) fn stands_still(&mut self, id: NodeId, lasts: u64) -> bool {
+    pub(crate) fn stands_still(&mut self, id: NodeId, lasts: u64) -> bool {
         let can = self.is_up(id) && !self.machine(id).host.is_stopped();
         if can {
             self.tell("world", &format!("node {id} stands still for {lasts} ms"));
@@ -251,7 +251,7 @@ impl SimulatedCluster {
         can
     }
 
-    pub(in crate::full) fn goes_on(&mut self, id: NodeId) {
+    pub(crate) fn goes_on(&mut self, id: NodeId) {
         if self.machine(id).host.is_stopped() {
             self.tell("world", &format!("node {id} goes on"));
         }
@@ -261,7 +261,7 @@ impl SimulatedCluster {
 
 /// Disks, clocks and links.
 impl SimulatedCluster {
-    pub(in crate::full) fn slow_disk(&mut self, id: NodeId, lasts: u64) -> bool {
+    pub(crate) fn slow_disk(&mut self, id: NodeId, lasts: u64) -> bool {
         let ms = self.chance.within(100, 1_500);
         self.tell("world", &format!("the disk of node {id} takes {ms} ms for {lasts} ms"));
         self.machine(id).disk.set_pace(0, ms);
@@ -283,11 +283,11 @@ impl SimulatedCluster {
         }
     }
 
-    pub(in crate::full) fn usual_disk(&mut self, id: NodeId) {
+    pub(crate) fn usual_disk(&mut self, id: NodeId) {
         self.machine(id).disk.usual_pace();
     }
 
-    pub(in crate::full) fn failing_disk(&mut self, id: NodeId) -> bool {
+    pub(crate) fn failing_disk(&mut self, id: NodeId) -> bool {
         let can = self.is_up(id);
         if can {
             self.tell("world", &format!("the disk of node {id} fails"));
@@ -297,7 +297,7 @@ impl SimulatedCluster {
     }
 
     /// A node comes back with an empty disk: it must not serve, and an operator replaces it.
-    pub(in crate::full) fn wiped(&mut self, id: NodeId) -> bool {
+    pub(crate) fn wiped(&mut self, id: NodeId) -> bool {
         let members = self.members();
         let wiped = self.machines.iter().any(|machine| machine.is_wiped());
         // Copies must remain: it is not known to a node that it has lost something.
@@ -311,14 +311,14 @@ impl SimulatedCluster {
         true
     }
 
-    pub(in crate::full) fn clock_jump(&mut self, id: NodeId) -> bool {
+    pub(crate) fn clock_jump(&mut self, id: NodeId) -> bool {
         let ms = self.chance.within(0, 2 * SKEW_MS) as i64 - SKEW_MS as i64;
         self.tell("world", &format!("the clock of node {id} is {ms} ms off"));
         self.machine(id).set_skew(ms);
         true
     }
 
-    pub(in crate::full) fn slow_links(&mut self, lasts: u64) -> bool {
+    pub(crate) fn slow_links(&mut self, lasts: u64) -> bool {
         let id = self.any_member();
         let most = self.chance.within(50, 800);
         self.tell(
@@ -340,7 +340,7 @@ impl SimulatedCluster {
         Duration::from_micros(self.round_trip_ms * 500)
     }
 
-    pub(in crate::full) fn usual_links(&mut self) {
+    pub(crate) fn usual_links(&mut self) {
         for id in 1..=self.machines.len() as NodeId {
             self.usual_links_of(id);
         }
@@ -361,7 +361,7 @@ impl SimulatedCluster {
 
 /// The membership.
 impl SimulatedCluster {
-    pub(in crate::full) fn add_node(&mut self) -> bool {
+    pub(crate) fn add_node(&mut self) -> bool {
         if self.machines.len() >= MACHINES_MAX || self.wishes.len() > 1 {
             return false;
         }
@@ -378,7 +378,7 @@ impl SimulatedCluster {
         true
     }
 
-    pub(in crate::full) fn remove_node(&mut self, id: NodeId) -> bool {
+    pub(crate) fn remove_node(&mut self, id: NodeId) -> bool {
         let can = self.members().len() >= 3 && self.wishes.is_empty();
         if can {
             self.tell("world", &format!("node {id} shall be removed"));

@@ -3,8 +3,8 @@
 //! A run has one at most, before its chaos, which seldom leaves a cluster healthy for long enough. The seed's number chooses
 //! it, so that few seeds have all of them.
 
-use cfgserver_core::core::api::AdminRequest;
-use cfgserver_core::core::model::NodeId;
+use cfgserver_leader::messages::AdminRequest;
+use cfgserver_model::NodeId;
 
 use super::super::faults::both;
 use super::super::node;
@@ -46,7 +46,7 @@ const TRIALS: &[Option<(Kind, &str)>] = &[
 ];
 
 /// What a sweep should reach.
-pub(in crate::full) fn names() -> impl Iterator<Item = &'static str> {
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     TRIALS.iter().flatten().map(|(_, name)| *name)
 }
 

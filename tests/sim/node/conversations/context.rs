@@ -7,20 +7,20 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use cfgserver_core::core::api::{WriteError, WriteReply};
-use cfgserver_core::core::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
-use cfgserver_core::core::keepers::Keepers;
-use cfgserver_core::core::model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
-use cfgserver_core::core::proxies::Registry;
-use cfgserver_core::core::rollout::KnownSettings;
-use cfgserver_core::core::state::{Command, State};
+use cfgserver_leader::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::rollout::KnownSettings;
+use cfgserver_model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
+use cfgserver_redis_cluster::KnownClusters;
+use cfgserver_state::keepers::Keepers;
+use cfgserver_state::proxies::Registry;
+use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::sockets::{Given, ReplyAnswer, Socket};
 use super::wires::{Open, Wires};
 use crate::redis::ConnName;
-use cfgserver_core::core::redis_clusters::KnownClusters;
 
 /// What a node was when its tasks went on last.
 #[derive(Default)]
@@ -134,7 +134,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    pub(in crate::node) fn new(node: NodeId) -> Arc<Self> {
+    pub(crate) fn new(node: NodeId) -> Arc<Self> {
         let wishes = Arc::<Wishes>::default();
         Arc::new(Self {
             moment: Mutex::default(),

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_core::core::conversations::{LinkError, Request};
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, RunId};
-use cfgserver_node::redis::Answer as Reply;
+use cfgserver_failover::planner::Order;
+use cfgserver_leader::conversations::{LinkError, Request};
+use cfgserver_model::{Address, RunId};
+use cfgserver_redis::Answer as Reply;
 
 use super::context::Waiting;
 use super::wires::Open;
@@ -55,7 +55,7 @@ pub(crate) struct Sent {
 
 /// The connections of a leader's conversations, as its node knows them.
 #[derive(Default)]
-pub(in crate::node) struct Sockets {
+pub(crate) struct Sockets {
     /// The last write on each connection, and the task that waits for the replies.
     writing: BTreeMap<(Index, u64), (TaskId, ReplyAnswer)>,
     /// Connections that instances have closed.
@@ -165,7 +165,7 @@ impl Node {
     }
 
     /// An instance closed a connection of a conversation.
-    pub(in crate::node) fn socket_ended(&mut self, core: &mut Core, server: Index, conn: u64) {
+    pub(crate) fn socket_ended(&mut self, core: &mut Core, server: Index, conn: u64) {
         let Some(leader) = &mut self.leader else { return };
         leader.sockets.ended.insert((server, conn));
         if let Some((task, answer)) = leader.sockets.writing.remove(&(server, conn)) {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_core::core::conversations::{
+use cfgserver_failover::detection::{InfoError, parse_info};
+use cfgserver_failover::planner::Order;
+use cfgserver_leader::conversations::{
     InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
 };
-use cfgserver_core::core::detection::{InfoError, parse_info};
-use cfgserver_core::core::failover_planner::Order;
-use cfgserver_core::core::model::{Address, Facts, InstanceLogin, NodeId, OwnCluster, RunId, Term};
-use cfgserver_node::redis::{Answer as Reply, LeaderName, OrderRequests, Reading, request, stale_leader_connections};
+use cfgserver_model::{Address, Facts, InstanceLogin, NodeId, OwnCluster, RunId, Term};
+use cfgserver_redis::{Answer as Reply, LeaderName, OrderRequests, Reading, request, stale_leader_connections};
 use futures_util::future::{BoxFuture, Either, select};
 
 use super::context::{Waiting, Wish, Wishes};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_core::core::api::{WriteError, WriteReply};
-use cfgserver_core::core::failover_planner::{self, Scene};
-use cfgserver_core::core::leadership::{LeaderAction, PlanContext};
-use cfgserver_core::core::model::{Group, GroupId, Instant};
-use cfgserver_core::core::state::{Command, Outcome, Rejection};
+use cfgserver_failover::planner::{self, Scene};
+use cfgserver_leader::leadership::{LeaderAction, PlanContext};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::{Group, GroupId, Instant};
+use cfgserver_state::{Command, Outcome, Rejection};
 
 use super::Reply;
 use crate::core::Core;
@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// Carries out what the engine wants.
-    pub(in crate::node) fn leader_acts(&mut self, core: &mut Core) {
+    pub(crate) fn leader_acts(&mut self, core: &mut Core) {
         let Some(leader) = &mut self.leader else { return };
         for action in leader.engine.take_actions() {
             match action {
@@ -122,12 +122,7 @@ impl Node {
         self.propose(core, command, Waiter::Leader { term, group });
     }
 
-    pub(in crate::node) fn leader_proposed(
-        &mut self,
-        core: &mut Core,
-        id: GroupId,
-        result: Result<WriteReply, WriteError>,
-    ) {
+    pub(crate) fn leader_proposed(&mut self, core: &mut Core, id: GroupId, result: Result<WriteReply, WriteError>) {
         let Some(leader) = &mut self.leader else { return };
         if let Ok(WriteReply::Outcome {
             outcome: Outcome::Rejected(rejection),
@@ -156,8 +151,8 @@ fn check(scene: &Scene<'_>, planned: &PlanContext<'_>, twice: bool) {
     }
     let (memory, now) = (planned.memory, planned.now);
     let again = match planned.options {
-        Some(options) => failover_planner::plan_manual_failover(scene, memory, options, now).unwrap_or_default(),
-        None => failover_planner::plan(scene, memory, now).actions,
+        Some(options) => planner::plan_manual_failover(scene, memory, options, now).unwrap_or_default(),
+        None => planner::plan(scene, memory, now).actions,
     };
     assert_eq!(planned.plan.actions, again, "planned twice without news");
 }

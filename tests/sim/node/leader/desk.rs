@@ -1,9 +1,9 @@
 //! Handing over, and what operators ask for: `node::leader::operator_requests`.
 
-use cfgserver_core::core::api::{Write, WriteError, WriteReply};
-use cfgserver_core::core::failover_planner::FailoverOptions;
-use cfgserver_core::core::leadership::Reset;
-use cfgserver_core::core::model::{GroupName, Instant, NodeId, Term};
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_leader::leadership::Reset;
+use cfgserver_leader::messages::{Write, WriteError, WriteReply};
+use cfgserver_model::{GroupName, Instant, NodeId, Term};
 
 use super::{LEAVE_MS, Reply};
 use crate::core::Core;
@@ -106,7 +106,7 @@ impl Node {
         }
     }
 
-    pub(in crate::node) fn reset_proposed(
+    pub(crate) fn reset_proposed(
         &mut self,
         core: &mut Core,
         request: u64,

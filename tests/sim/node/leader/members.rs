@@ -1,8 +1,8 @@
 //! Changes of the membership on the leader: `raft::admin`, and the keeper that tells the state of them.
 
-use cfgserver_core::core::api::{AdminRequest, WriteError, WriteReply};
-use cfgserver_core::core::model::{NodeId, NodeRole, Term};
-use cfgserver_core::core::state::{Command, Outcome};
+use cfgserver_leader::messages::{AdminRequest, WriteError, WriteReply};
+use cfgserver_model::{NodeId, NodeRole, Term};
+use cfgserver_state::{Command, Outcome};
 
 use crate::core::Core;
 use crate::event::Event;
@@ -15,7 +15,7 @@ const TOLD_MS: u64 = 5_000;
 const LOOK_AGAIN_MS: u64 = 5;
 
 /// A change that is under way.
-pub(in crate::node) struct Change {
+pub(crate) struct Change {
     request: u64,
     from: NodeId,
     id: NodeId,
@@ -52,7 +52,7 @@ fn refused(text: impl Into<String>) -> Result<WriteReply, WriteError> {
 }
 
 impl Node {
-    pub(in crate::node) fn admin(&mut self, core: &mut Core, request: u64, from: NodeId, what: &AdminRequest) {
+    pub(crate) fn admin(&mut self, core: &mut Core, request: u64, from: NodeId, what: &AdminRequest) {
         let begun = match what {
             AdminRequest::TransferLeader { to } => {
                 let to = to.or_else(|| self.successor(core));
@@ -256,7 +256,7 @@ impl Node {
         }
     }
 
-    pub(in crate::node) fn kept_members(&mut self, core: &mut Core) {
+    pub(crate) fn kept_members(&mut self, core: &mut Core) {
         if let Some(leader) = &mut self.leader {
             leader.keeping = false;
         }

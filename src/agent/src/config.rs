@@ -1,0 +1,436 @@
+//! The agent's configuration, from one TOML file.
+//!
+//! What does not live here: the command line and the environment (`cli`), and the proxy's file (`template`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::anyhow;
+use cfgserver_client::tls::TlsOptions;
+use cfgserver_io::telemetry::{LogFormat, LogLevel};
+use cfgserver_model::{Age, GroupName, HostPort, text};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer};
+use toml::Spanned;
+use toml::de::DeTable;
+
+use crate::proxy_file::ProxyKind;
+use crate::state::cannot;
+
+mod pools;
+mod spelling;
+mod stats;
+mod to_toml;
+
+pub use pools::{PoolNames, WithoutReplica};
+pub(super) use to_toml::digest;
+
+const STATE_DIR: &str = "cfgserver-agent";
+/// Where every program looks for the addresses of host names first.
+pub(crate) const HOSTS_FILE: &str = "/etc/hosts";
+const HOUR_MS: u64 = 3_600_000;
+/// BDRP needs a file of this name beside its list of clients.
+pub(super) const BDRP_SERVICES: &str = "bns";
+/// Placeholder in a command for the path of the proxy's file.
+pub const FILE_PLACEHOLDER: &str = "{file}";
+
+/// The checked configuration of an agent. Paths are absolute or relative to the working directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    pub file: PathBuf,
+    /// All nodes of the cluster. Host names are resolved for each connection.
+    pub nodes: Vec<HostPort>,
+    /// Id of the cluster to follow; `None`: the cluster of the first node that replies.
+    pub cluster: Option<String>,
+    /// User name on the nodes; `None`: the default user.
+    pub user: Option<String>,
+    /// File with the password for the nodes.
+    pub password_file: Option<PathBuf>,
+    /// How to speak TLS with the nodes; `None` for plain connections.
+    pub tls: Option<TlsOptions>,
+    /// The region of this host; `None`: that of its address.
+    pub region: Option<String>,
+    pub state_dir: PathBuf,
+    pub log_level: LogLevel,
+    pub log_format: LogFormat,
+    pub proxy: Option<Proxy>,
+    /// Server in the proxy's file (`server` or `pool/server`) -> name of its group, where the names differ.
+    pub groups: BTreeMap<String, String>,
+    /// Which pools of the proxy's file follow pools of the cluster.
+    pub pools: PoolNames,
+    /// Command to run for each change.
+    pub hook: Option<Hook>,
+    /// Times that decide when a change is applied.
+    pub pace: Pace,
+}
+
+/// The proxy whose file is written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proxy {
+    /// Its kind, which decides the format of the file.
+    pub kind: ProxyKind,
+    /// The file that the operator maintains.
+    pub template: PathBuf,
+    /// The file that the proxy reads. May be the template itself, except for BDRP.
+    pub output: PathBuf,
+    /// The list of clients that BDRP serves (`-w`); `None`: the agent writes none.
+    pub clients_file: Option<PathBuf>,
+    /// Command that checks a new file; empty: files are not checked.
+    pub check: Vec<String>,
+    /// How the proxy is restarted with a new file.
+    pub process: Process,
+    /// Servers have host names in the file, so that the proxy follows without a restart; `None`: they have addresses.
+    pub names: Option<Names>,
+    /// Where its statistics are; `None`: they are not read.
+    pub stats: Option<HostPort>,
+}
+
+/// Host names of servers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Names {
+    /// The hosts file of the proxy, where it finds what they mean.
+    pub hosts: PathBuf,
+}
+
+/// How the proxy is restarted with a new file. The command is never empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Process {
+    /// A service manager runs the proxy; this command restarts it.
+    Restart(Vec<String>),
+    /// The agent runs the proxy with this command.
+    Run(Vec<String>),
+}
+
+/// A command that the agent runs for each change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hook {
+    /// Reads a JSON document with the change from standard input. Never empty.
+    pub command: Vec<String>,
+    /// Groups whose changes run the command; `None`: those of the proxy's file.
+    pub groups: Option<BTreeSet<String>>,
+    pub timeout: Duration,
+}
+
+/// Times that decide when a change is applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    /// A change is applied when no other one followed for this long,
+    pub debounce_ms: Age,
+    /// or at the latest after this time.
+    pub debounce_max_ms: Age,
+    /// Shortest pause between two restarts of the proxy.
+    pub restart_pause_ms: Age,
+    /// Changed replicas are applied when they have been the same for this long.
+    pub settle_ms: Age,
+    /// Interval at which all groups are looked up again.
+    pub refresh_ms: Age,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self {
+            debounce_ms: 30,
+            debounce_max_ms: 200,
+            restart_pause_ms: 1_000,
+            settle_ms: 5_000,
+            refresh_ms: 10_000,
+        }
+    }
+}
+
+impl Config {
+    /// An error is one line that says what to change.
+    pub fn load(path: &Path) -> anyhow::Result<Self> {
+        let content = fs::read(path).map_err(cannot("read", path))?;
+        // `agent status` shows this path, and may run in another folder than the agent.
+        let path = std::path::absolute(path).map_err(cannot("read", path))?;
+        let text = text::read(&content).map_err(|error| anyhow!("{} line {}: {error}", path.display(), error.line))?;
+        Self::parse(&text, &path)
+    }
+
+    /// Checks the text of a file. Relative paths are relative to the folder of `path`, so that the agent and `agent status`
+    /// use the same files in any working directory.
+    pub fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
+        let refuse = |bytes: Option<Range<usize>>, fault: &str| {
+            let before = |bytes: Range<usize>| text[..bytes.start.min(text.len())].matches('\n').count();
+            let line = bytes.map_or(0, before);
+            let fault = fault.replace('\n', " ");
+            let cause = text.lines().nth(line).and_then(text::overlooked);
+            let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
+            anyhow!("{} line {}: {fault}{cause}", path.display(), line + 1)
+        };
+        let unreadable = |error: toml::de::Error| refuse(error.span(), error.message());
+        let table = DeTable::parse(text).map_err(unreadable)?;
+        let bytes = table.span();
+        let table = spelling::normalise(table.into_inner())
+            .map_err(|duplicate| refuse(Some(duplicate.bytes), &format!("{} is given twice", duplicate.key)))?;
+        let file = ConfigFile::deserialize(toml::Deserializer::from(Spanned::new(bytes, table))).map_err(unreadable)?;
+        file.checked(path)
+            .map_err(|fault| anyhow!("{}: {fault}", path.display()))
+    }
+
+    /// Whether the proxy is BDRP, which follows its primaries by itself and has read replicas.
+    pub fn is_for_bdrp(&self) -> bool {
+        self.proxy.as_ref().is_some_and(|proxy| proxy.kind == ProxyKind::Bdrp)
+    }
+
+    /// The folder of the configuration file. Relative paths in it, those of commands included, start here.
+    pub fn folder(&self) -> &Path {
+        folder(&self.file)
+    }
+}
+
+fn folder(file: &Path) -> &Path {
+    match file.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    }
+}
+
+/// The content of the file, before it is checked.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+struct ConfigFile {
+    nodes: Vec<HostPort>,
+    cluster: Option<String>,
+    user: Option<String>,
+    password_file: Option<PathBuf>,
+    #[serde(default)]
+    tls: bool,
+    tls_ca_cert_file: Option<PathBuf>,
+    tls_cert_file: Option<PathBuf>,
+    tls_key_file: Option<PathBuf>,
+    tls_name: Option<String>,
+    region: Option<String>,
+    state_dir: Option<PathBuf>,
+    #[serde(default)]
+    log_level: LogLevel,
+    #[serde(default)]
+    log_format: LogFormat,
+    proxy: Option<ProxySection>,
+    groups: Option<BTreeMap<String, GroupName>>,
+    pools: Option<pools::PoolsSection>,
+    hook: Option<HookSection>,
+    #[serde(default)]
+    pace: PaceSection,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+struct ProxySection {
+    kind: ProxyKind,
+    template: PathBuf,
+    output: Option<PathBuf>,
+    clients_file: Option<PathBuf>,
+    check: Option<Vec<String>>,
+    restart: Option<Vec<String>>,
+    run: Option<Vec<String>>,
+    #[serde(default)]
+    names: bool,
+    hosts: Option<PathBuf>,
+    stats: Option<stats::StatsKey>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+struct HookSection {
+    command: Vec<String>,
+    groups: Option<BTreeSet<GroupName>>,
+    timeout_ms: Option<Ms<1, HOUR_MS>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+struct PaceSection {
+    debounce_ms: Option<Ms<0, 60_000>>,
+    debounce_max_ms: Option<Ms<0, 60_000>>,
+    restart_pause_ms: Option<Ms<0, HOUR_MS>>,
+    settle_ms: Option<Ms<0, HOUR_MS>>,
+    refresh_ms: Option<Ms<100, HOUR_MS>>,
+}
+
+/// A number of milliseconds from `MIN` to `MAX`.
+#[derive(Clone, Copy, Debug)]
+struct Ms<const MIN: u64, const MAX: u64>(Age);
+
+impl<'de, const MIN: u64, const MAX: u64> Deserialize<'de> for Ms<MIN, MAX> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        match u64::try_from(spelling::number(deserializer)?) {
+            Ok(ms) if (MIN..=MAX).contains(&ms) => Ok(Self(ms)),
+            _ => Err(D::Error::custom(format!("must be a whole number from {MIN} to {MAX}"))),
+        }
+    }
+}
+
+impl ConfigFile {
+    fn checked(self, path: &Path) -> Result<Config, String> {
+        let base = folder(path);
+        let nodes = distinct(self.nodes)?;
+        if self.cluster.as_ref().is_some_and(|cluster| cluster.trim().is_empty()) {
+            return Err("cluster is empty: give the cluster_id of INFO raft, or remove the key".to_owned());
+        }
+        if self.groups.is_some() && self.proxy.is_none() {
+            return Err("[groups] maps the servers of a proxy's file: it needs [proxy]".to_owned());
+        }
+        if self.pools.is_some() && self.proxy.is_none() {
+            return Err("[pools] is about the pools of a proxy's file: it needs [proxy]".to_owned());
+        }
+        if self.user.is_some() && self.password_file.is_none() {
+            return Err("user needs password-file, the file with its password".to_owned());
+        }
+        let [ca, certificate, key] =
+            [self.tls_ca_cert_file, self.tls_cert_file, self.tls_key_file].map(|file| file.map(|file| base.join(file)));
+        let tls = TlsOptions::checked(self.tls, ca, certificate, key, self.tls_name)?;
+        let hook = self.hook.map(HookSection::checked).transpose()?;
+        match (&self.proxy, &hook) {
+            (None, None) => return Err("nothing to do: give [proxy], [hook] or both".to_owned()),
+            (None, Some(hook)) if hook.groups.is_none() => {
+                return Err("[hook] groups is needed without [proxy]".to_owned());
+            }
+            _ => {}
+        }
+        let names = self.groups.unwrap_or_default().into_iter();
+        Ok(Config {
+            file: path.to_owned(),
+            nodes,
+            cluster: self.cluster,
+            user: self.user.filter(|user| !user.is_empty()),
+            password_file: self.password_file.map(|file| base.join(file)),
+            tls,
+            region: self.region.filter(|region| !region.is_empty()),
+            state_dir: base.join(self.state_dir.unwrap_or_else(|| PathBuf::from(STATE_DIR))),
+            log_level: self.log_level,
+            log_format: self.log_format,
+            proxy: self.proxy.map(|proxy| proxy.checked(base)).transpose()?,
+            groups: names.map(|(server, group)| (server, group.into())).collect(),
+            pools: self.pools.unwrap_or_default().checked()?,
+            hook,
+            pace: self.pace.checked()?,
+        })
+    }
+}
+
+fn distinct(nodes: Vec<HostPort>) -> Result<Vec<HostPort>, String> {
+    if nodes.is_empty() {
+        return Err("nodes is empty: give the addresses of all cfgserver nodes".to_owned());
+    }
+    let twice = nodes.iter().enumerate().find(|(at, node)| nodes[..*at].contains(node));
+    match twice {
+        Some((_, node)) => Err(format!("nodes names {node} twice")),
+        None => Ok(nodes),
+    }
+}
+
+impl ProxySection {
+    fn checked(self, base: &Path) -> Result<Proxy, String> {
+        let process = match (self.restart, self.run) {
+            (Some(restart), None) => Process::Restart(command("[proxy] restart", restart)?),
+            (None, Some(run)) => Process::Run(command("[proxy] run", run)?),
+            (None, None) => {
+                return Err(
+                    "[proxy] needs restart (a service manager runs the proxy) or run (the agent runs it)".to_owned(),
+                );
+            }
+            (Some(_), Some(_)) => return Err("[proxy] takes either restart or run, not both".to_owned()),
+        };
+        let template = base.join(self.template);
+        let output = self.output.map(|output| base.join(output));
+        let output = match (self.kind, output) {
+            (_, Some(output)) if output != template => output,
+            (ProxyKind::Nutcracker | ProxyKind::Netease, _) => template.clone(),
+            (ProxyKind::Bdrp, _) => {
+                return Err("[proxy] output must be another file than the template: BDRP rewrites its file".to_owned());
+            }
+        };
+        let clients_file = self.clients_file.map(|file| base.join(file));
+        if clients_file.is_some() && self.kind != ProxyKind::Bdrp {
+            return Err("[proxy] clients-file is for bdrp: no other proxy can refuse clients".to_owned());
+        }
+        let is_taken = |file: &PathBuf| [&template, &output].contains(&file) || file.ends_with(BDRP_SERVICES);
+        if clients_file.as_ref().is_some_and(is_taken) {
+            return Err(format!(
+                "[proxy] clients-file must be another file than template, output and '{BDRP_SERVICES}', which BDRP reads beside it"
+            ));
+        }
+        let check = match (self.check, self.kind) {
+            (Some(check), _) => check,
+            (None, ProxyKind::Nutcracker) => ["nutcracker", "-t", "-c", FILE_PLACEHOLDER].map(str::to_owned).into(),
+            (None, ProxyKind::Bdrp | ProxyKind::Netease) => Vec::new(),
+        };
+        if !check.is_empty() && !check.iter().any(|word| word.contains(FILE_PLACEHOLDER)) {
+            return Err(format!(
+                "[proxy] check needs {FILE_PLACEHOLDER}, the path of the new file"
+            ));
+        }
+        if self.names && self.kind != ProxyKind::Nutcracker {
+            return Err("[proxy] names is for twemproxy itself: kind = \"nutcracker\"".to_owned());
+        }
+        if !self.names && self.hosts.is_some() {
+            return Err("[proxy] hosts is where names stand: it needs names = true".to_owned());
+        }
+        let hosts = self
+            .hosts
+            .map_or_else(|| PathBuf::from(HOSTS_FILE), |hosts| base.join(hosts));
+        Ok(Proxy {
+            names: self.names.then_some(Names { hosts }),
+            kind: self.kind,
+            template,
+            output,
+            clients_file,
+            check,
+            stats: stats::StatsKey::checked(self.stats, &process)?,
+            process,
+        })
+    }
+}
+
+impl HookSection {
+    const TIMEOUT_MS: Age = 10_000;
+
+    fn checked(self) -> Result<Hook, String> {
+        let groups = self.groups.map(|names| names.into_iter().map(String::from).collect());
+        if groups.as_ref().is_some_and(BTreeSet::is_empty) {
+            return Err("[hook] groups is empty".to_owned());
+        }
+        Ok(Hook {
+            command: command("[hook] command", self.command)?,
+            groups,
+            timeout: Duration::from_millis(self.timeout_ms.map_or(Self::TIMEOUT_MS, |ms| ms.0)),
+        })
+    }
+}
+
+impl PaceSection {
+    fn checked(self) -> Result<Pace, String> {
+        let default = Pace::default();
+        let debounce_ms = self.debounce_ms.map_or(default.debounce_ms, |ms| ms.0);
+        let debounce_max_ms = default.debounce_max_ms.max(debounce_ms);
+        let pace = Pace {
+            debounce_ms,
+            debounce_max_ms: self.debounce_max_ms.map_or(debounce_max_ms, |ms| ms.0),
+            restart_pause_ms: self.restart_pause_ms.map_or(default.restart_pause_ms, |ms| ms.0),
+            settle_ms: self.settle_ms.map_or(default.settle_ms, |ms| ms.0),
+            refresh_ms: self.refresh_ms.map_or(default.refresh_ms, |ms| ms.0),
+        };
+        if pace.debounce_max_ms < pace.debounce_ms {
+            return Err("[pace] debounce-max-ms must not be smaller than debounce-ms".to_owned());
+        }
+        Ok(pace)
+    }
+}
+
+fn command(key: &str, words: Vec<String>) -> Result<Vec<String>, String> {
+    match words.first() {
+        Some(program) if !program.is_empty() => Ok(words),
+        _ => Err(format!(
+            "{key} is empty: give a program and its arguments, each in its own quotes"
+        )),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

@@ -1,0 +1,223 @@
+//! Applies the learned table to the proxy and the hook, at the pace that [`super::pace`] sets.
+//!
+//! What does not live here: how a change is applied (`output`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_model::{Instant, Timestamp};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::follow::{Permission, ProxyReport, Switching};
+use crate::pace::{Pacer, Settle, Settling};
+use crate::run::{Board, publish};
+use crate::{Config, Outcome, OutputStatus, ProxyOutput, Table};
+
+const TEMPLATE_CHECK_MS: u64 = 1_000;
+/// Time limit for the first lookup before the proxy is started with the saved addresses. Without the wait, a proxy with
+/// outdated addresses would be restarted at once.
+const FIRST_LOOKUP_LIMIT: Duration = Duration::from_millis(1_000);
+const COMPARE_AGAIN: Duration = Duration::from_millis(50);
+
+/// Whether the proxy and the hook have the newest table.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct DeliveryStatus {
+    /// The first table was applied.
+    #[serde(rename = "begun")]
+    pub started: bool,
+    /// Since when a change waits to settle or to be applied.
+    pub pending_since: Option<Timestamp>,
+    /// Why the last attempt was refused.
+    pub refused: Option<String>,
+    /// State of the proxy's file, the proxy and the hook.
+    #[serde(rename = "outlet")]
+    pub output: OutputStatus,
+    /// The last table that was taken in: a newer one is pending too.
+    #[serde(skip)]
+    pub seen: Option<Arc<Table>>,
+}
+
+/// Applies the learned table.
+pub struct Delivery {
+    board: Arc<Board>,
+    table: watch::Receiver<Arc<Table>>,
+    switching: watch::Receiver<Switching>,
+    permission: watch::Receiver<Permission>,
+    settling: Settling,
+    pacer: Pacer,
+    status: DeliveryStatus,
+    next_template_check: Instant,
+    /// The permission that was used for the last restart: it is for one.
+    used_permission: Permission,
+    clock: Clock,
+}
+
+impl Delivery {
+    pub fn new(config: &Config, board: Arc<Board>, clock: Clock) -> Self {
+        let settle = match config.is_for_bdrp() {
+            true => Settle::All,
+            false => Settle::Replicas,
+        };
+        Self {
+            table: board.table.subscribe(),
+            switching: board.switching.subscribe(),
+            permission: board.permission.subscribe(),
+            board,
+            settling: Settling::new(settle, &config.pace, Table::default()),
+            pacer: Pacer::new(config.pace),
+            status: DeliveryStatus::default(),
+            next_template_check: clock.now().plus(TEMPLATE_CHECK_MS),
+            used_permission: None,
+            clock,
+        }
+    }
+
+    /// Applies changes until `stop` is cancelled, then stops the output.
+    pub async fn run(mut self, mut output: ProxyOutput, stop: CancellationToken) {
+        let delivering = async {
+            let _ = tokio::time::timeout(FIRST_LOOKUP_LIMIT, self.first_lookups(&mut output)).await;
+            self.start(&mut output).await;
+            loop {
+                self.step(&mut output).await;
+            }
+        };
+        stop.run_until_cancelled(delivering).await;
+        output.stop().await;
+    }
+
+    /// Waits for the addresses, and for the members by which a pool begins to follow the cluster's: after the start, that would cost
+    /// a restart.
+    async fn first_lookups(&mut self, output: &mut ProxyOutput) {
+        let mut following = self.board.following.subscribe();
+        let _ = following.wait_for(|following| following.complete).await;
+        loop {
+            let table = self.table.borrow_and_update().clone();
+            if !output.lacks_lookups(&table).await {
+                return;
+            }
+            publish(&self.board.needed, &output.needed());
+            // With a limit, because the address of a host name arrives without a new table.
+            let _ = tokio::time::timeout(COMPARE_AGAIN, self.table.changed()).await;
+        }
+    }
+
+    async fn start(&mut self, output: &mut ProxyOutput) {
+        let table = self.table.borrow_and_update().clone();
+        self.status.seen = Some(table.clone());
+        let now = self.clock.now();
+        // The first table settles at once, because no other one was passed on before.
+        self.settling.update(&table, now);
+        self.pacer.changed(now);
+        let outcome = output.start(&table).await;
+        self.status.started = true;
+        self.record(outcome, output);
+        publish(&self.board.needed, &output.needed());
+        self.publish(output);
+    }
+
+    /// Handles the next event.
+    async fn step(&mut self, output: &mut ProxyOutput) {
+        let clock = self.clock;
+        let next = [
+            self.pacer.due(),
+            self.settling.next_release(),
+            self.pacer.rests_until(clock.now()),
+            Some(self.next_template_check),
+        ];
+        let next = next.into_iter().flatten().min().unwrap_or(self.next_template_check);
+        tokio::select! {
+            biased;
+            Ok(()) = self.table.changed() => {
+                let table = self.table.borrow_and_update().clone();
+                self.status.seen = Some(table.clone());
+                if self.settling.update(&table, clock.now()) {
+                    self.pacer.changed(clock.now());
+                    if output.follow_names(self.settling.take()) {
+                        self.pacer.needs_no_restart();
+                    }
+                }
+            }
+            Ok(()) = self.switching.changed() => {
+                let switching = self.switching.borrow_and_update();
+                self.pacer.expect(switching.values());
+            }
+            Ok(()) = self.permission.changed() => {
+                if self.permission.borrow_and_update().is_some() {
+                    self.pacer.changed(clock.now());
+                }
+            }
+            () = clock.sleep_until(next) => {}
+            () = output.status_changed() => {}
+        }
+        if self.settling.release(clock.now()) {
+            self.pacer.changed(clock.now());
+        }
+        if clock.now() >= self.next_template_check {
+            self.next_template_check = clock.now().plus(TEMPLATE_CHECK_MS);
+            if output.template_changed().await {
+                self.pacer.changed(clock.now());
+                publish(&self.board.needed, &output.needed());
+            }
+        }
+        if self.pacer.due().is_some_and(|due| due <= clock.now()) {
+            // Published before as well, because a restart of the proxy can take long.
+            self.publish(output);
+            let permission = *self.permission.borrow();
+            let holds = permission.is_some_and(|until| clock.now() < until) && permission != self.used_permission;
+            output.permit_restart(holds);
+            let outcome = output.apply(self.settling.take()).await;
+            if matches!(outcome, Outcome::Applied { .. }) {
+                self.used_permission = permission;
+            }
+            self.record(outcome, output);
+            publish(&self.board.needed, &output.needed());
+        }
+        self.publish(output);
+    }
+
+    fn record(&mut self, outcome: Outcome, output: &ProxyOutput) {
+        let now = self.clock.now();
+        let refused = match outcome {
+            Outcome::Unchanged => {
+                self.pacer.unchanged();
+                None
+            }
+            Outcome::Applied { moved, proxy_down_ms } => {
+                let servers = moved.len();
+                info!(target: "cfgserver::agent", servers, proxy_down_ms, "changes applied");
+                self.pacer.applied(now, output.restart_pause());
+                None
+            }
+            Outcome::Refused { reason } => {
+                self.pacer.refused(now);
+                Some(reason)
+            }
+        };
+        // A proxy that keeps ending is restarted by its supervisor, and remains a fault of the output.
+        if refused.is_none() && self.status.refused.is_some() && output.status().fault.is_none() {
+            info!(target: "cfgserver::agent", "changes are no longer refused");
+        }
+        if refused.is_some() && self.status.refused != refused {
+            warn!(target: "cfgserver::agent", reason = refused, "changes not applied, will retry");
+        }
+        self.status.refused = refused;
+    }
+
+    fn publish(&mut self, output: &ProxyOutput) {
+        let report = output.report().filter(|_| self.status.started);
+        let rests_until = self.pacer.rests_until(self.clock.now());
+        let report = report.map(|report| ProxyReport { rests_until, ..report });
+        publish(&self.board.report, &report);
+        if self.pacer.is_pending() || self.settling.is_holding() {
+            self.status.pending_since.get_or_insert(self.clock.wall());
+        } else {
+            self.status.pending_since = None;
+        }
+        self.status.output = output.status();
+        publish(&self.board.delivering, &self.status);
+    }
+}

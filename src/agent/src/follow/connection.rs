@@ -1,0 +1,263 @@
+//! Connects the agent to nodes, and logs it in.
+//!
+//! Unlike `redis::Link`, a connection also reads the messages of a subscription, which no request precedes.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_client::ask::request;
+use cfgserver_client::login::Login;
+use cfgserver_client::replies::{OF_NODES, ReplyError, check_kind};
+use cfgserver_client::tls::TlsOptions;
+use cfgserver_io::lock;
+use cfgserver_io::net::{self, Stream};
+use cfgserver_io::secret::{Secret, SecretError};
+use cfgserver_io::tls::TlsClient;
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_redis::{SentSecrets, refused_login};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::pools::Home;
+use super::replies::NodeInfo;
+use crate::Config;
+
+const READ_BYTES: usize = 4 << 10;
+/// Enough for the reply to SENTINEL REPLICAS with a thousand replicas. No node sends more.
+const LIMITS: AnswerLimits = AnswerLimits {
+    depth_max: 4,
+    elements_max: 1 << 17,
+    line_bytes_max: 4 << 10,
+    bulk_bytes_max: 1 << 20,
+    answer_bytes_max: 4 << 20,
+};
+
+/// A connection to a node. It cannot be used any more after an error.
+pub(super) struct Connection {
+    /// User name on the node, for messages; empty for the default user.
+    user: String,
+    stream: Stream,
+    input: BytesMut,
+    decoder: AnswerDecoder,
+    secrets: SentSecrets,
+}
+
+impl Connection {
+    /// Resolves the host name, connects and recognises the node, within `limit`. Another server is sent nothing else.
+    pub(super) async fn open(
+        user: &str,
+        tls: Option<&TlsClient>,
+        host_port: &str,
+        limit: Duration,
+    ) -> Result<Self, String> {
+        let stream = net::connect_by(tls, host_port, limit)
+            .await
+            .map_err(|error| error.to_string())?;
+        let mut connection = Self {
+            user: user.to_owned(),
+            stream,
+            input: BytesMut::new(),
+            decoder: AnswerDecoder::new(LIMITS),
+            secrets: SentSecrets::default(),
+        };
+        let reply = connection.ask(request(&[OF_NODES]), limit).await?;
+        check_kind(OF_NODES, &reply).map_err(|fault| fault.to_string())?;
+        Ok(connection)
+    }
+
+    /// IP address and port of the node.
+    pub(super) fn peer(&self) -> Result<SocketAddr, String> {
+        self.stream.peer_addr().map_err(|error| error.to_string())
+    }
+
+    /// IP address and port of this end.
+    pub(super) fn local(&self) -> Result<SocketAddr, String> {
+        self.stream.local_addr().map_err(|error| error.to_string())
+    }
+
+    /// Sends requests in one write.
+    pub(super) async fn send(&mut self, requests: &[Vec<Bytes>]) -> Result<(), String> {
+        let mut output = BytesMut::new();
+        for request in requests {
+            self.secrets.note(request);
+            encode_request(request, &mut output);
+        }
+        self.stream.write_all(&output).await.map_err(|error| error.to_string())
+    }
+
+    /// Returns the next reply or message. May be dropped while it waits, and called again.
+    pub(super) async fn next(&mut self) -> Result<Reply, String> {
+        loop {
+            let reply = self.decoder.decode(&mut self.input);
+            if let Some(reply) = reply.map_err(|error| format!("malformed RESP2: {error}"))? {
+                if self.input.is_empty() {
+                    self.input = BytesMut::new();
+                }
+                return Ok(self.secrets.hide(reply));
+            }
+            self.input.reserve(READ_BYTES);
+            let read = self.stream.read_buf(&mut self.input).await;
+            if read.map_err(|error| error.to_string())? == 0 {
+                return Err("the node closed the connection".to_owned());
+            }
+        }
+    }
+
+    /// Sends requests and waits for all their replies, at most `limit`. Not for a subscribed connection.
+    pub(super) async fn call(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Reply>, String> {
+        let exchange = async {
+            self.send(requests).await?;
+            let mut replies = Vec::with_capacity(requests.len());
+            for _ in requests {
+                replies.push(self.next().await?);
+            }
+            Ok(replies)
+        };
+        match tokio::time::timeout(limit, exchange).await {
+            Ok(done) => done,
+            Err(_) => Err(format!("no reply within {} ms", limit.as_millis())),
+        }
+    }
+
+    /// The reply to one request.
+    pub(super) async fn ask(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, String> {
+        let reply = self.call(&[request], limit).await?.pop();
+        reply.ok_or_else(|| "a reply is missing".to_owned())
+    }
+
+    /// Requests what the node reports about itself.
+    pub(super) async fn node_info(&mut self, limit: Duration) -> Result<NodeInfo, String> {
+        let reply = self.ask(request(&["INFO", "raft"]), limit).await?;
+        NodeInfo::read(&reply).map_err(|error| match error {
+            ReplyError::Refused(text) => {
+                let login = Login {
+                    user: self.user.clone(),
+                    ..Login::default()
+                };
+                let explained = login.explain(&text, PASSWORD_FILE);
+                explained.unwrap_or_else(|| ReplyError::Refused(text).to_string())
+            }
+            error => error.to_string(),
+        })
+    }
+}
+
+/// The key of the configuration that names the password's file.
+pub(super) const PASSWORD_FILE: &str = "password-file";
+/// Time limit for the addresses of a node's host name.
+const RESOLVE_LIMIT: Duration = Duration::from_millis(1_000);
+/// Time limit for the reply to AUTH: nodes delay it after a wrong password.
+const LOGIN_LIMIT: Duration = Duration::from_millis(3_000);
+
+pub struct Connector {
+    config: Config,
+    /// The password that was read last. It is used until a node refuses it: then the file is read again, so that the
+    /// password can be exchanged while the agent runs.
+    password: Mutex<Option<Secret>>,
+}
+
+impl Connector {
+    /// Reads no file yet: without a password the agent still has to run its proxy.
+    pub fn new(config: &Config) -> Self {
+        Self {
+            config: config.clone(),
+            password: Mutex::default(),
+        }
+    }
+
+    /// Where this host is, which `connection` leads to a node.
+    pub(super) async fn home(&self, connection: &Connection) -> Result<Home, String> {
+        Ok(match &self.config.region {
+            Some(region) => Home::Region(region.clone()),
+            None => Home::Host(self.own_host(connection.local()?.ip()).await),
+        })
+    }
+
+    /// The address of this host in reports: the one from which it sends to the first node of the configuration. That from which it
+    /// sends to the followed node, `present`, differs from node to node on a host with several networks, which would count as several
+    /// proxies. It is used only where no node is on another host.
+    pub(super) async fn own_host(&self, present: IpAddr) -> IpAddr {
+        for node in &self.config.nodes {
+            let mut ips = match node.host.parse::<IpAddr>() {
+                Ok(ip) => vec![ip],
+                Err(_) => net::resolve(node.host.clone(), RESOLVE_LIMIT).await.unwrap_or_default(),
+            };
+            ips.sort_unstable();
+            let own = |ip| net::source_address(SocketAddr::new(ip, node.port)).ok();
+            if let Some(own) = seen_by_others(ips.into_iter().filter_map(own)) {
+                return own;
+            }
+        }
+        present
+    }
+
+    /// Resolves the host name and connects, within `limit`, and logs in.
+    pub(super) async fn open(&self, host_port: &str, limit: Duration) -> Result<Connection, String> {
+        let user = self.config.user.clone().unwrap_or_default();
+        // The files are read for each connection, so that certificates can be exchanged.
+        let tls = self.config.tls.as_ref().map(TlsOptions::client).transpose();
+        let tls = tls.map_err(|error| error.to_string())?;
+        let mut connection = Connection::open(&user, tls.as_ref(), host_port, limit).await?;
+        let Some(file) = &self.config.password_file else {
+            return Ok(connection);
+        };
+        let known = lock(&self.password).clone();
+        let mut login = Login {
+            user,
+            tls,
+            password: Some(known.map_or_else(|| self.read(file), Ok)?),
+        };
+        while let Some(refusal) = log_in(&mut connection, &login).await? {
+            let newest = Some(self.read(file)?);
+            if newest == login.password {
+                return Err(login.explain(&refusal, PASSWORD_FILE).unwrap_or(refusal));
+            }
+            login.password = newest;
+        }
+        Ok(connection)
+    }
+
+    fn read(&self, file: &Path) -> Result<Secret, String> {
+        let password = read_password(file).map_err(|error| error.to_string())?;
+        *lock(&self.password) = Some(password.clone());
+        Ok(password)
+    }
+}
+
+/// The first of a host's own addresses under which other hosts know it.
+fn seen_by_others(mut own: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
+    let found = own.find(|ip| !ip.to_canonical().is_loopback());
+    found.map(|ip| ip.to_canonical())
+}
+
+pub fn read_password(file: &Path) -> Result<Secret, SecretError> {
+    Secret::read(file, PASSWORD_FILE)
+}
+
+/// Sends AUTH. Returns the error text of the node if it refuses the login.
+async fn log_in(connection: &mut Connection, login: &Login) -> Result<Option<String>, String> {
+    let Some(request) = login.request() else {
+        return Ok(None);
+    };
+    Ok(refused_login(&connection.ask(request, LOGIN_LIMIT).await?))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_not_known_by_its_loopback_address() {
+        let seen = |own: &[&str]| seen_by_others(own.iter().map(|ip| ip.parse().unwrap()));
+        assert_eq!(
+            seen(&["127.0.0.1", "::1", "::ffff:127.0.0.1"]),
+            None,
+            "a node runs here"
+        );
+        let several = ["127.0.0.1", "::ffff:10.1.0.5", "10.2.0.5"];
+        assert_eq!(seen(&several), Some("10.1.0.5".parse().unwrap()));
+    }
+}

@@ -1,0 +1,313 @@
+//! Records what the nodes reply: saves it on disk, then publishes it to the rest of the agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_model::Timestamp;
+use serde::{Deserialize, Serialize};
+use tracing::{error, info, warn};
+
+use crate::follow::pools::PoolReply;
+use crate::run::{Board, publish};
+use crate::state::{SavedState, StateDir};
+use crate::{ForeignCluster, Learned, NeededGroups, Route};
+
+/// Which node the agent follows, and what is wrong with nodes and groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FollowStatus {
+    /// The followed node; `None`: no node can be followed.
+    pub node: Option<String>,
+    #[serde(rename = "since")]
+    pub connected_at: Option<Timestamp>,
+    #[serde(rename = "heard")]
+    pub last_reply: Option<Timestamp>,
+    /// The node is in contact with a leader.
+    pub in_contact: bool,
+    /// Every needed group was looked up on this node.
+    pub complete: bool,
+    /// Node -> why it is not followed.
+    pub faults: BTreeMap<String, NodeFault>,
+    /// Groups that the cluster does not have.
+    pub missing: BTreeSet<String>,
+    /// Groups for which the node has an older version than the agent.
+    pub behind: BTreeSet<String>,
+    /// Groups for which the node has another primary than the agent under the same version.
+    pub contradicting: BTreeSet<String>,
+    /// Pool -> why the node does not send its topology.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub pool_faults: BTreeMap<String, String>,
+    /// Group -> when the agent learned of its last change of primary.
+    pub moved: BTreeMap<String, Timestamp>,
+    #[serde(rename = "keeping")]
+    pub save_fault: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeFault {
+    /// One line of text.
+    pub reason: String,
+    /// When the node failed last.
+    pub at: Timestamp,
+}
+
+/// Saves and publishes what the nodes reply.
+pub(super) struct Recorder {
+    dir: Arc<StateDir>,
+    pub(super) saved: SavedState,
+    /// `saved` has changes that are not on disk yet.
+    unsaved: bool,
+    status: FollowStatus,
+    no_node_logged: bool,
+    board: Arc<Board>,
+    clock: Clock,
+}
+
+impl Recorder {
+    pub(super) fn new(dir: Arc<StateDir>, saved: SavedState, board: Arc<Board>, clock: Clock) -> Self {
+        let status = FollowStatus {
+            moved: saved.moved.clone(),
+            ..FollowStatus::default()
+        };
+        Self {
+            dir,
+            saved,
+            unsaved: false,
+            status,
+            no_node_logged: false,
+            board,
+            clock,
+        }
+    }
+
+    /// The agent follows this node from now on.
+    pub(super) fn connected(&mut self, node: &str, cluster: &str, in_contact: bool) -> Result<(), ForeignCluster> {
+        let first = self.saved.table.cluster.is_none();
+        self.saved.table.accept_cluster(cluster)?;
+        self.unsaved |= first;
+        self.no_node_logged = false;
+        self.status.faults.remove(node);
+        self.status.node = Some(node.to_owned());
+        self.status.connected_at = Some(self.clock.wall());
+        self.status.behind.clear();
+        self.status.contradicting.clear();
+        self.status.complete = false;
+        self.status.in_contact = in_contact;
+        info!(target: "cfgserver::agent", node, cluster, in_contact, "connected to a node");
+        self.replied(in_contact);
+        Ok(())
+    }
+
+    pub(super) fn replied(&mut self, in_contact: bool) {
+        if self.status.node.is_some() && self.status.in_contact != in_contact {
+            let node = self.status.node.as_deref();
+            match in_contact {
+                true => info!(target: "cfgserver::agent", node, "the node is in contact with a leader again"),
+                false => warn!(target: "cfgserver::agent", node, "the node lost contact with its leader"),
+            }
+        }
+        self.status.in_contact = in_contact;
+        self.status.last_reply = Some(self.clock.wall());
+        self.publish_status();
+    }
+
+    /// The agent leaves the node, because another one is in contact with a leader.
+    pub(super) fn changing_node(&mut self) {
+        let node = self.status.node.take();
+        info!(target: "cfgserver::agent", node, "leaving the node: another one is in contact with a leader");
+        self.clear_node();
+    }
+
+    /// The agent leaves the node, because the node failed.
+    pub(super) fn disconnected(&mut self, node: &str, fault: String) {
+        warn!(target: "cfgserver::agent", node, fault, "disconnected from the node");
+        self.set_fault(node, fault);
+        self.clear_node();
+    }
+
+    fn clear_node(&mut self) {
+        self.status.node = None;
+        self.status.connected_at = None;
+        self.status.in_contact = false;
+        self.publish_status();
+    }
+
+    /// A node cannot be followed. Logs each fault once.
+    pub(super) fn node_unusable(&mut self, node: &str, fault: String) {
+        let known = self.status.faults.get(node);
+        if known.is_none_or(|known| known.reason != fault) {
+            warn!(target: "cfgserver::agent", node, fault, "cannot follow the node");
+        }
+        self.set_fault(node, fault);
+        self.publish_status();
+    }
+
+    fn set_fault(&mut self, node: &str, reason: String) {
+        let at = self.clock.wall();
+        self.status.faults.insert(node.to_owned(), NodeFault { reason, at });
+    }
+
+    pub(super) fn no_node(&mut self) {
+        if !std::mem::replace(&mut self.no_node_logged, true) {
+            let groups = self.saved.table.routes.len();
+            warn!(target: "cfgserver::agent", groups, "no node can be followed, keeping the last known addresses");
+        }
+    }
+
+    pub(super) fn group_found(&mut self, group: &str, route: Route) {
+        let known = self.saved.table.routes.get(group).map(|known| known.version);
+        let (to, version) = (route.primary, route.version);
+        let learned = self.saved.table.learn(group, route);
+        if self.status.missing.remove(group) {
+            info!(target: "cfgserver::agent", group, "the cluster has the group now");
+        }
+        if !matches!(learned, Learned::Older { .. }) && self.status.behind.remove(group) {
+            info!(target: "cfgserver::agent", group, version, "the node caught up");
+        }
+        if !matches!(learned, Learned::Contradicts { .. }) {
+            self.status.contradicting.remove(group);
+        }
+        match learned {
+            Learned::New => {
+                info!(target: "cfgserver::agent", group, at = %to, version, "group found");
+                self.unsaved = true;
+            }
+            Learned::Moved { from } => {
+                info!(target: "cfgserver::agent", group, %from, %to, version, "primary moved");
+                let now = self.clock.wall();
+                self.saved.moved.insert(group.to_owned(), now);
+                self.status.moved.insert(group.to_owned(), now);
+                self.unsaved = true;
+            }
+            Learned::Replicas => self.unsaved = true,
+            Learned::Same => self.unsaved |= known != Some(version),
+            Learned::Older { known } => {
+                if self.status.behind.insert(group.to_owned()) {
+                    warn!(
+                        target: "cfgserver::agent", group, at = %to, version, known,
+                        "ignored a reply with an older version than the known one"
+                    );
+                }
+            }
+            Learned::Contradicts { known } => {
+                if self.status.contradicting.insert(group.to_owned()) {
+                    error!(
+                        target: "cfgserver::agent", group, at = %to, version, %known,
+                        "ignored a reply with another address under the known version"
+                    );
+                }
+            }
+        }
+    }
+
+    /// The node replied about a pool. Returns the groups whose primary is another one than the known one.
+    pub(super) fn pool_replied(&mut self, pool: &str, reply: Result<PoolReply, String>) -> Vec<String> {
+        let fault = match reply {
+            Ok(PoolReply::New(document)) => {
+                self.status.pool_faults.remove(pool);
+                let version = document.version;
+                let routes = &self.saved.table.routes;
+                let moved = document.servers.iter().filter(|server| {
+                    let known = routes.get(server.group.as_str()).map(|route| route.primary);
+                    known.is_none_or(|known| (known.ip, known.port) != (server.ip, server.port))
+                });
+                let moved: Vec<String> = moved.map(|server| server.group.to_string()).collect();
+                if self.saved.table.learn_pool(*document) {
+                    info!(target: "cfgserver::agent", pool, version, "new topology");
+                }
+                return moved;
+            }
+            Ok(PoolReply::Unchanged) => None,
+            Ok(PoolReply::Missing) => {
+                // A proxy that follows it keeps the last topology.
+                if self.saved.table.pools.remove(pool).is_some() {
+                    warn!(target: "cfgserver::agent", pool, "the cluster does not have the pool any more");
+                }
+                None
+            }
+            Ok(PoolReply::Refused(fault)) | Err(fault) => Some(fault),
+        };
+        match fault {
+            None => _ = self.status.pool_faults.remove(pool),
+            Some(fault) if self.status.pool_faults.get(pool) == Some(&fault) => {}
+            Some(fault) => {
+                warn!(target: "cfgserver::agent", pool, fault, "the node does not send the topology of the pool");
+                self.status.pool_faults.insert(pool.to_owned(), fault);
+            }
+        }
+        Vec::new()
+    }
+
+    /// The cluster does not have this group. Its last address stays, so that the proxy can continue to use it.
+    pub(super) fn group_missing(&mut self, group: &str) {
+        if self.status.missing.insert(group.to_owned()) {
+            let known = self.saved.table.routes.get(group);
+            let known = known.map(|route| route.primary.to_string());
+            warn!(target: "cfgserver::agent", group, known, "the cluster does not have the group");
+        }
+    }
+
+    /// Drops the faults and members of groups that are not needed any more.
+    pub(super) fn retain(&mut self, needed: &NeededGroups) {
+        let (groups, pools) = (&needed.groups, &needed.pools);
+        self.saved.table.pools.retain(|pool, _| pools.contains(pool));
+        self.status.pool_faults.retain(|pool, _| pools.contains(pool));
+        self.saved
+            .table
+            .members
+            .retain(|group, _| needed.members.contains(group));
+        let instances = needed.instances();
+        self.saved.table.owners.retain(|address, _| instances.contains(address));
+        self.status.missing.retain(|group| groups.contains(group));
+        self.status.behind.retain(|group| groups.contains(group));
+        self.status.contradicting.retain(|group| groups.contains(group));
+    }
+
+    /// Groups to look up again soon, because the last reply about them was ignored.
+    pub(super) fn ignored(&self) -> Vec<String> {
+        let status = &self.status;
+        status.behind.iter().chain(&status.contradicting).cloned().collect()
+    }
+
+    /// Saves the state, then publishes the table. A table that cannot be saved is published as well: after a failover, a
+    /// full disk must not keep the proxy on the old primary. The next call tries to save it again.
+    pub(super) fn commit(&mut self) {
+        if self.unsaved {
+            match self.dir.save(&self.saved) {
+                Ok(()) => {
+                    self.unsaved = false;
+                    if self.status.save_fault.take().is_some() {
+                        info!(target: "cfgserver::agent", "the state can be saved again");
+                    }
+                }
+                Err(fault) => {
+                    let fault = fault.to_string();
+                    if self.status.save_fault.as_ref() != Some(&fault) {
+                        error!(target: "cfgserver::agent", fault, "cannot save the state");
+                    }
+                    self.status.save_fault = Some(fault);
+                }
+            }
+        }
+        // Before the table, so that the status never shows a new address without the time of its change.
+        self.publish_status();
+        let table = &self.saved.table;
+        self.board.table.send_if_modified(|published| {
+            let differs = **published != *table;
+            if differs {
+                *published = Arc::new(table.clone());
+            }
+            differs
+        });
+    }
+
+    /// Every needed group was looked up on this node.
+    pub(super) fn complete(&mut self) {
+        self.status.complete = true;
+        self.publish_status();
+    }
+
+    fn publish_status(&self) {
+        publish(&self.board.following, &self.status);
+    }
+}

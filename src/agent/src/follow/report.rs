@@ -1,0 +1,279 @@
+//! Reports to the cluster what the proxy runs, and asks it before a restart that can wait.
+//!
+//! The reports have connections of their own: while the cluster has no leader, the reply to one can take seconds, and a
+//! failover must not wait behind it.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_client::ask::request;
+use cfgserver_client::replies::printable;
+use cfgserver_io::clock::Clock;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::ring::CharSign;
+use cfgserver_model::{Instant, Revision, Timestamp};
+use cfgserver_state::proxies::{HANGS, NAMED, RESTS, char_word, is_localhost};
+use cfgserver_state::sentinel::errors::ReplyKind;
+use tracing::{debug, info, warn};
+
+use super::{Connector, FollowStatus, HANDSHAKE_LIMIT};
+use crate::run::{Board, publish};
+
+/// Interval of the reports while nothing changes.
+const REPEAT: Duration = Duration::from_secs(60);
+/// Interval at which a permission to restart is asked for, and of attempts after a failure.
+const ASK_AGAIN: Duration = Duration::from_secs(2);
+/// Pause after a node has refused a report.
+const REFUSED_AGAIN: Duration = Duration::from_secs(10);
+/// Time limit for signing off: the agent is stopping.
+const SIGN_OFF_LIMIT: Duration = Duration::from_millis(500);
+const REPLY_LIMIT: Duration = Duration::from_secs(5);
+/// For how long a permission holds. Shorter than for the cluster, which then lets other proxies restart.
+const PERMISSION_MS: u64 = 10_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProxyReport {
+    /// Where the proxy listens, as its file has it.
+    pub listen: String,
+    pub kind: &'static str,
+    pub state: ProxyState,
+    /// Pool of the cluster -> the version that the proxy runs, and the id of its ring; empty for a node that does not read it.
+    pub pools: BTreeMap<String, (Revision, String)>,
+    /// The file has `auto_eject_hosts`.
+    pub ejects: bool,
+    /// It runs, and does not reply to its clients.
+    pub hangs: bool,
+    /// All servers that follow a group have host names.
+    pub named: bool,
+    /// How this processor takes the bytes of a key beyond ASCII; `None` for a node that does not read it.
+    pub chars: Option<CharSign>,
+    /// Pool of the cluster -> the requests per second that the proxy sends to its servers, if that is known.
+    pub requests: BTreeMap<String, u64>,
+    /// The proxy was just restarted, and may not restart again before that.
+    pub rests_until: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxyState {
+    /// It runs with the reported versions.
+    Runs,
+    /// The same, and the agent wants to restart it for a planned change.
+    Waits,
+    Fails,
+}
+
+/// Until when the cluster permits a restart for a planned change; `None`: it does not.
+pub type Permission = Option<Instant>;
+
+/// The node to report to, and since when it is followed: one that was restarted knows nothing of the proxy.
+fn followed(following: &FollowStatus) -> Option<(String, Option<Timestamp>)> {
+    let node = following.node.clone().filter(|_| following.in_contact);
+    node.map(|node| (node, following.connected_at))
+}
+
+/// Sends each new report, and repeats the last one, until the future is dropped. Another node gets it at once.
+pub async fn report(connector: Connector, board: Arc<Board>, clock: Clock) {
+    let (mut reports, mut following) = (board.report.subscribe(), board.following.subscribe());
+    let (mut known_as, mut is_warned) = (None::<String>, false);
+    loop {
+        let report = reports.borrow_and_update().clone();
+        let present = followed(&following.borrow_and_update());
+        let mut pause = ASK_AGAIN;
+        if let (Some(report), Some((node, _))) = (&report, &present) {
+            // The permission began at the latest when it was asked for.
+            let until = clock.now().plus(PERMISSION_MS);
+            let (mut own_address, mut of_connection) = (String::new(), String::new());
+            let request = |hosts: Hosts| {
+                own_address = address(&report.listen, hosts.own);
+                of_connection = address(&report.listen, hosts.of_connection);
+                report.request(&own_address, clock.now())
+            };
+            let mut reply = send(&connector, node, request).await;
+            let mut sent = report.clone();
+            let is_malformed = |kind: ReplyKind| kind == ReplyKind::Generic || kind.is_unknown_request();
+            while matches!(&reply, Ok(Reply::Error(text)) if is_malformed(ReplyKind::of(text)))
+                && let Some(earlier) = sent.for_earlier_nodes()
+            {
+                reply = send(&connector, node, |hosts| {
+                    earlier.request(&address(&earlier.listen, hosts.own), clock.now())
+                })
+                .await;
+                sent = earlier;
+            }
+            pause = match &reply {
+                Ok(Reply::Error(fault)) => {
+                    let fault = printable(fault);
+                    let kind = ReplyKind::of(&fault);
+                    let lacks_login = kind.asks_for_login() || kind == ReplyKind::NotPermitted;
+                    if lacks_login && !std::mem::replace(&mut is_warned, true) {
+                        warn!(
+                            target: "cfgserver::agent", node, fault,
+                            "report refused: planned work will not wait for this proxy until its agent may log in"
+                        );
+                    }
+                    debug!(target: "cfgserver::agent", node, fault, "report refused");
+                    REFUSED_AGAIN
+                }
+                Ok(_) if report.state != ProxyState::Waits => REPEAT,
+                Ok(_) => ASK_AGAIN,
+                Err(fault) => {
+                    debug!(target: "cfgserver::agent", node, fault, "report not sent");
+                    ASK_AGAIN
+                }
+            };
+            if matches!(reply, Ok(Reply::Simple(_))) {
+                // Agents before 0.3.0 reported the address of their connection.
+                let former = known_as.replace(own_address.clone()).unwrap_or(of_connection);
+                if former != own_address {
+                    // Otherwise it would count as another proxy, whose agent is silent.
+                    forget(&connector, node, |_| former).await;
+                    // To a node on this host both may be the same.
+                    pause = ASK_AGAIN;
+                }
+            }
+            let may_restart = matches!(&reply, Ok(Reply::Simple(word)) if word == "go");
+            if may_restart {
+                info!(target: "cfgserver::agent", node, "the cluster permits a restart of the proxy");
+            }
+            publish(&board.permission, &may_restart.then_some(until));
+        }
+        let known = report.as_ref().map(ProxyReport::news);
+        tokio::select! {
+            Ok(_) = reports.wait_for(|report| report.as_ref().map(ProxyReport::news) != known) => {}
+            Ok(_) = following.wait_for(|following| followed(following) != present) => {}
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
+
+/// Has the cluster forget a proxy that has ended with its agent. Otherwise it would count as one whose agent is silent.
+pub async fn sign_off(connector: &Connector, following: &FollowStatus, report: &ProxyReport) {
+    let Some((node, _)) = followed(following) else { return };
+    forget(connector, &node, |hosts| address(&report.listen, hosts.own)).await;
+}
+
+/// Addresses of this host.
+struct Hosts {
+    /// The one in reports.
+    own: IpAddr,
+    /// The one of the connection to the node.
+    of_connection: IpAddr,
+}
+
+async fn forget(connector: &Connector, node: &str, proxy: impl FnOnce(Hosts) -> String) {
+    let request = |hosts| request(&["CFG", "PROXY", "FORGET", &proxy(hosts)]);
+    match tokio::time::timeout(SIGN_OFF_LIMIT, send(connector, node, request)).await {
+        Ok(Ok(Reply::Simple(_))) => {}
+        _ => debug!(target: "cfgserver::agent", node, "the cluster does not know that the proxy has ended"),
+    }
+}
+
+async fn send(connector: &Connector, node: &str, request: impl FnOnce(Hosts) -> Vec<Bytes>) -> Result<Reply, String> {
+    let mut connection = connector.open(node, HANDSHAKE_LIMIT).await?;
+    let of_connection = connection.local()?.ip();
+    let own = connector.own_host(of_connection).await;
+    let request = request(Hosts { own, of_connection });
+    connection.ask(request, REPLY_LIMIT).await
+}
+
+impl ProxyReport {
+    fn request(&self, address: &str, now: Instant) -> Vec<Bytes> {
+        let state = match self.state {
+            ProxyState::Runs => "runs",
+            ProxyState::Waits => "waits",
+            ProxyState::Fails => "fails",
+        };
+        let runs = |pool: &String, (version, ring): &(Revision, String)| match (ring.as_str(), self.requests.get(pool))
+        {
+            ("", _) => version.to_string(),
+            (ring, None) => format!("{version}:{ring}"),
+            (ring, Some(requests)) => format!("{version}:{ring}:{requests}"),
+        };
+        let versions = self
+            .pools
+            .iter()
+            .map(|(pool, version)| (pool.as_str(), runs(pool, version)));
+        let versions: Vec<(&str, String)> = versions.collect();
+        let rests = self.rests_until.map(|until| format!("{RESTS}{}", until.since(now)));
+        let mut words = vec!["CFG", "PROXY", "REPORT", address, self.kind, state];
+        words.extend(versions.iter().flat_map(|(pool, version)| [*pool, version.as_str()]));
+        words.extend(self.ejects.then_some("EJECTS"));
+        words.extend(self.hangs.then_some(HANGS));
+        words.extend(self.named.then_some(NAMED));
+        words.extend(rests.as_deref());
+        words.extend(self.chars.map(char_word));
+        request(&words)
+    }
+
+    /// The part that is sent at once when it changes. Numbers of requests always change, and go along with the next report.
+    fn news(&self) -> Self {
+        let mut news = self.clone();
+        news.requests.values_mut().for_each(|number| *number = 0);
+        news
+    }
+
+    /// The report without what only later nodes read: before 0.4.0 they know no rings, no requests,
+    /// no processors and no proxies that hang, before 0.3.0 no `EJECTS`. They would count new versions at once, so they get them
+    /// after the rest.
+    fn for_earlier_nodes(&self) -> Option<Self> {
+        let mut report = self.clone();
+        if report.rests_until.take().is_some() && report.state != ProxyState::Fails {
+            return None;
+        }
+        (report.hangs, report.named) = (false, false);
+        if report.chars.take().is_some() {
+            report.pools.values_mut().for_each(|(_, ring)| ring.clear());
+            return Some(report);
+        }
+        std::mem::take(&mut report.ejects).then_some(report)
+    }
+}
+
+/// An address that no other proxy of the fleet has. Proxies that serve only their own host all listen at the same one. If one listens
+/// at another loopback address, that is what tells it from the others of its host.
+fn address(listen: &str, host: IpAddr) -> String {
+    let listen = listen.split_whitespace().next().unwrap_or_default();
+    let Some((name, port)) = listen.rsplit_once(':').filter(|_| !listen.starts_with('/')) else {
+        return format!("{host}:{listen}");
+    };
+    let ip = name.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_anywhere = ip
+        .as_ref()
+        .map_or(name == "localhost", |ip| is_localhost(*ip) || ip.is_unspecified());
+    let is_on_host = ip.is_ok_and(|ip| ip.to_canonical().is_loopback());
+    match port.parse() {
+        Ok(port) if is_anywhere => SocketAddr::new(host, port).to_string(),
+        // Without another host there is nothing to add.
+        Ok(_) if is_on_host && !host.to_canonical().is_loopback() => format!("{host}:{listen}"),
+        _ => listen.to_owned(),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proxies_of_two_hosts_have_two_addresses() {
+        let host = "10.1.9.4".parse().unwrap();
+        for (listen, expected) in [
+            ("127.0.0.1:22121", "10.1.9.4:22121"),
+            ("0.0.0.0:22121", "10.1.9.4:22121"),
+            ("localhost:22121", "10.1.9.4:22121"),
+            ("127.0.0.2:22121", "10.1.9.4:127.0.0.2:22121"),
+            ("10.1.9.7:22121", "10.1.9.7:22121"),
+            ("cache.example:22121", "cache.example:22121"),
+            ("/run/proxy.sock 0666", "10.1.9.4:/run/proxy.sock"),
+        ] {
+            assert_eq!(address(listen, host), expected);
+        }
+        let local = "127.0.0.1".parse().unwrap();
+        let all_on_one_host = ["127.0.0.1:22121", "127.0.0.2:22121"].map(|listen| address(listen, local));
+        assert_eq!(all_on_one_host, ["127.0.0.1:22121", "127.0.0.2:22121"]);
+        assert_eq!(address("::1:22121", "fe80::1".parse().unwrap()), "[fe80::1]:22121");
+    }
+}

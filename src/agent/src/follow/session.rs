@@ -1,0 +1,336 @@
+//! Follows one node: one connection for requests, one for events.
+//!
+//! A subscribed RESP2 connection takes no other requests. Both connections must end at the same node: a lookup on a node
+//! that lags behind could miss the change that its event reported.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_client::ask::request;
+use cfgserver_client::replies::ReplyError;
+use cfgserver_model::Instant;
+
+use crate::NeededGroups;
+use crate::follow::pools::{Home, ask_for_owners, ask_for_pool};
+use crate::follow::replies::{
+    COORDINATED_CHANNEL, Message, NodeInfo, POOL_CHANNELS, PRIMARY_CHANNELS, REPLICA_CHANNELS, SWITCH_CHANNEL,
+    read_group, read_healthy_replicas, read_members, read_message,
+};
+use crate::follow::{Candidate, Connection, Connector, Follower, HANDSHAKE_LIMIT, OpenSwitch, in_contact};
+
+/// Interval at which both connections are checked.
+const TICK_MS: u64 = 500;
+/// The agent leaves a node that is silent for this long. Shorter than a failover takes: the node may have failed together
+/// with a primary, and another node then has the new address.
+const SILENCE_MS: u64 = 1_500;
+const SILENCE: Duration = Duration::from_millis(SILENCE_MS);
+/// Groups that are looked up in one write. Bounds the memory for their replies.
+const GROUPS_AT_ONCE: usize = 64;
+/// Ticks between two searches for a node with a leader, while this node has none.
+const COMPARE_TICKS: u64 = 4;
+
+/// The connections to the followed node, and what is to be looked up there.
+pub(super) struct Session<'f> {
+    follower: &'f mut Follower,
+    index: usize,
+    requests: Connection,
+    subscription: Connection,
+    /// Groups to look up.
+    due: BTreeSet<String>,
+    /// Pools whose topology is to be asked for.
+    due_pools: BTreeSet<String>,
+    /// It is to be asked which groups have the servers' instances.
+    is_owner_due: bool,
+    /// Id of the node's cluster.
+    cluster: String,
+    home: Home,
+    needed: NeededGroups,
+    /// When the first PING was sent that the subscription has not answered.
+    unanswered_ping: Option<Instant>,
+    /// When all groups are looked up again.
+    refresh: Instant,
+    tick: Instant,
+    ticks: u64,
+}
+
+impl<'f> Session<'f> {
+    /// Follows the node until it fails. Returns a better one: the node lost its leader, and that one is in contact with a leader.
+    pub(super) async fn run(follower: &'f mut Follower, candidate: Candidate) -> Result<Candidate, String> {
+        let mut session = Self::start(follower, candidate).await?;
+        loop {
+            if let Some(better) = session.step().await? {
+                return Ok(better);
+            }
+        }
+    }
+
+    async fn start(follower: &'f mut Follower, candidate: Candidate) -> Result<Self, String> {
+        let Candidate {
+            index,
+            connection,
+            info,
+        } = candidate;
+        let mut channels = PRIMARY_CHANNELS.to_vec();
+        if follower.needs_replicas {
+            channels.extend(REPLICA_CHANNELS);
+        }
+        let subscription = subscribe(&follower.connector, &connection, &info, &channels).await?;
+        let home = follower.connector.home(&connection).await?;
+        let node = follower.nodes[index].to_string();
+        let connected = follower.recorder.connected(&node, &info.cluster, in_contact(&info));
+        connected.map_err(|foreign| foreign.to_string())?;
+        let needed = follower.needed.borrow_and_update().clone();
+        let now = follower.clock.now();
+        Ok(Self {
+            index,
+            requests: connection,
+            subscription,
+            due: needed.groups.clone(),
+            due_pools: needed.pools.clone(),
+            is_owner_due: true,
+            cluster: info.cluster,
+            home,
+            needed,
+            unanswered_ping: None,
+            refresh: now.plus(follower.refresh_ms),
+            tick: now.plus(TICK_MS),
+            ticks: 0,
+            follower,
+        })
+    }
+
+    /// Looks up the groups that are due, then waits for the next event. Returns a better node if there is one.
+    async fn step(&mut self) -> Result<Option<Candidate>, String> {
+        self.look_up_due().await?;
+        let clock = self.follower.clock;
+        // A flood of events must not delay the tick.
+        if clock.now() >= self.tick.plus(TICK_MS / 2) {
+            return self.on_tick().await;
+        }
+        tokio::select! {
+            biased;
+            frame = self.subscription.next() => {
+                self.unanswered_ping = None;
+                self.take(read_message(&frame?).map_err(|fault| fault.to_string())?);
+            }
+            Ok(()) = self.follower.needed.changed() => {
+                self.needed = self.follower.needed.borrow_and_update().clone();
+                self.follower.recorder.retain(&self.needed);
+                self.look_up_all();
+            }
+            () = clock.sleep_until(self.tick) => {
+                let is_late = |pinged: Instant| clock.now().since(pinged) >= SILENCE_MS;
+                if self.unanswered_ping.is_some_and(is_late) {
+                    return Err(format!("no message on the subscription for {SILENCE_MS} ms"));
+                }
+                return self.on_tick().await;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Takes a message about something that the output needs.
+    fn take(&mut self, message: Message) {
+        match message {
+            Message::GroupEvent(group) if self.needed.groups.contains(&group) => _ = self.due.insert(group),
+            Message::SwitchBegins(group, kind) if self.needed.groups.contains(&group) => {
+                let began_at = self.follower.clock.now();
+                let begun = OpenSwitch { kind, began_at };
+                let switching = &self.follower.board.switching;
+                switching.send_modify(|switching| _ = switching.insert(group, begun));
+            }
+            Message::PoolEvent(pool) => {
+                let known = &self.follower.recorder.saved.table.pools;
+                let is_it =
+                    |name: &&String| **name == pool || known.get(*name).is_some_and(|known| known.own_pool() == pool);
+                self.due_pools.extend(self.needed.pools.iter().filter(is_it).cloned());
+            }
+            _ => {}
+        }
+    }
+
+    /// Everything is due that the output needs.
+    fn look_up_all(&mut self) {
+        self.due = self.needed.groups.clone();
+        self.due_pools = self.needed.pools.clone();
+        self.is_owner_due = true;
+    }
+
+    /// Checks both connections, and looks for a better node when this one has no leader.
+    async fn on_tick(&mut self) -> Result<Option<Candidate>, String> {
+        let now = self.follower.clock.now();
+        self.tick = now.plus(TICK_MS);
+        self.ticks += 1;
+        self.unanswered_ping.get_or_insert(now);
+        let ping = [request(&["PING"])];
+        let sent = tokio::time::timeout(SILENCE, self.subscription.send(&ping)).await;
+        sent.map_err(|_| "cannot send PING on the subscription".to_owned())??;
+        let info = self.requests.node_info(SILENCE).await?;
+        self.check(&info)?;
+        self.follower.recorder.replied(in_contact(&info));
+        if now >= self.refresh {
+            self.refresh = now.plus(self.follower.refresh_ms);
+            self.look_up_all();
+        }
+        self.due.extend(self.follower.recorder.ignored());
+        // Tries again to save what could not be saved.
+        self.follower.recorder.commit();
+        if in_contact(&info) || !self.ticks.is_multiple_of(COMPARE_TICKS) {
+            return Ok(None);
+        }
+        let other = self.follower.choose(Some(self.index)).await;
+        Ok(other.filter(|other| in_contact(&other.info)))
+    }
+
+    /// Checks that the node can still be followed.
+    fn check(&self, info: &NodeInfo) -> Result<(), String> {
+        if !info.ready {
+            return Err("the node is not ready any more".to_owned());
+        }
+        let checked = self.follower.recorder.saved.table.check_cluster(&info.cluster);
+        checked.map_err(|foreign| foreign.to_string())
+    }
+
+    async fn look_up_due(&mut self) -> Result<(), String> {
+        if std::mem::take(&mut self.is_owner_due) {
+            let instances = self.needed.instances();
+            if let Some(owners) = ask_for_owners(&mut self.requests, &instances, SILENCE).await? {
+                self.due.extend(owners.values().flatten().cloned());
+                self.follower.recorder.saved.table.owners = owners;
+            }
+        }
+        let asks_for_pools = !self.due_pools.is_empty();
+        self.ask_for_pools().await?;
+        if self.due.is_empty() && !self.needed.groups.is_empty() {
+            if asks_for_pools {
+                self.follower.recorder.commit();
+            }
+            return Ok(());
+        }
+        let all = self.due.len() >= self.needed.groups.len();
+        let due: Vec<String> = std::mem::take(&mut self.due).into_iter().collect();
+        for groups in due.chunks(GROUPS_AT_ONCE) {
+            self.look_up(groups).await?;
+        }
+        self.follower.recorder.commit();
+        // After the commit, so that the delivery never sees a switch ended without its new address.
+        self.follower.board.switching.send_if_modified(|switching| {
+            let before = switching.len();
+            switching.retain(|group, _| due.binary_search(group).is_err());
+            switching.len() != before
+        });
+        if all {
+            self.follower.recorder.complete();
+        }
+        Ok(())
+    }
+
+    /// Asks for the topology of the pools that are due. Groups whose primary has moved since their last lookup become due as
+    /// well, so that a topology is never published with older addresses than its own.
+    async fn ask_for_pools(&mut self) -> Result<(), String> {
+        let due: Vec<String> = std::mem::take(&mut self.due_pools).into_iter().collect();
+        for pool in due {
+            let known = self.follower.recorder.saved.table.pools.get(&pool);
+            let reply = ask_for_pool(
+                &mut self.requests,
+                (&self.cluster, &pool),
+                known.map(AsRef::as_ref),
+                &self.home,
+                SILENCE,
+            )
+            .await?;
+            let moved = self.follower.recorder.pool_replied(&pool, reply);
+            let needed = moved.into_iter().filter(|group| self.needed.groups.contains(group));
+            self.due.extend(needed);
+        }
+        Ok(())
+    }
+
+    async fn look_up(&mut self, groups: &[String]) -> Result<(), String> {
+        let needs_members = |group: &String| self.needed.members.contains(group);
+        let needs_replicas = |group: &String| self.follower.needs_replicas || needs_members(group);
+        let requests_for = |group: &String| {
+            let replicas = needs_replicas(group).then(|| request(&["SENTINEL", "REPLICAS", group]));
+            std::iter::once(request(&["SENTINEL", "MASTER", group])).chain(replicas)
+        };
+        let requests: Vec<Vec<Bytes>> = groups.iter().flat_map(requests_for).collect();
+        let mut replies = self.requests.call(&requests, SILENCE).await?.into_iter();
+        for group in groups {
+            let primary = replies.next().ok_or("a reply is missing")?;
+            let replicas = if needs_replicas(group) { replies.next() } else { None };
+            let found = read_group(group, &primary).map_err(|fault| fault.to_string())?;
+            let Some(mut route) = found else {
+                let servers = self.needed.servers.get(group);
+                let recorder = &mut self.follower.recorder;
+                if !servers.is_some_and(|servers| recorder.saved.table.has_owner(servers)) {
+                    recorder.group_missing(group);
+                }
+                continue;
+            };
+            if let Some(replicas) = replicas {
+                let healthy = read_healthy_replicas(route.primary, &replicas).map_err(|fault| fault.to_string())?;
+                if self.follower.needs_replicas {
+                    route.replicas = healthy;
+                }
+                if needs_members(group) {
+                    let members = read_members(route.primary, &replicas);
+                    self.follower
+                        .recorder
+                        .saved
+                        .table
+                        .members
+                        .insert(group.clone(), members);
+                }
+            }
+            self.follower.recorder.group_found(group, route);
+        }
+        Ok(())
+    }
+}
+
+/// Subscribes to channels. Returns the refusal of a node that does not permit them.
+async fn add_channels(subscription: &mut Connection, channels: &[&str]) -> Result<Option<ReplyError>, String> {
+    let words: Vec<&str> = std::iter::once("SUBSCRIBE").chain(channels.iter().copied()).collect();
+    subscription.send(&[request(&words)]).await?;
+    let mut confirmed = 0;
+    while confirmed < channels.len() {
+        match read_message(&subscription.next().await?) {
+            Ok(Message::Subscribed) => confirmed += 1,
+            // An event between two confirmations can be skipped: everything is looked up afterwards.
+            Ok(_) => {}
+            Err(refusal @ (ReplyError::Refused(_) | ReplyError::NotReady(_))) => return Ok(Some(refusal)),
+            Err(fault) => return Err(fault.to_string()),
+        }
+    }
+    Ok(None)
+}
+
+/// Opens a second connection to the same node, and subscribes to the channels.
+async fn subscribe(
+    connector: &Connector,
+    requests: &Connection,
+    info: &NodeInfo,
+    channels: &[&str],
+) -> Result<Connection, String> {
+    let mut subscription = connector.open(&requests.peer()?.to_string(), HANDSHAKE_LIMIT).await?;
+    let second = subscription.node_info(HANDSHAKE_LIMIT).await?;
+    if (second.id, &second.cluster) != (info.id, &info.cluster) {
+        return Err("the address leads to more than one node".to_owned());
+    }
+    let subscribing = async {
+        if let Some(refusal) = add_channels(&mut subscription, channels).await? {
+            return Err(refusal.to_string());
+        }
+        // On their own, because a user may have only some channels. Pools are looked up regularly as well.
+        add_channels(&mut subscription, &[SWITCH_CHANNEL]).await?;
+        add_channels(&mut subscription, &[COORDINATED_CHANNEL]).await?;
+        add_channels(&mut subscription, POOL_CHANNELS).await?;
+        Ok(())
+    };
+    match tokio::time::timeout(HANDSHAKE_LIMIT, subscribing).await {
+        Ok(Ok(())) => Ok(subscription),
+        Ok(Err(fault)) => Err(fault),
+        Err(_) => Err(format!("no subscription within {} ms", HANDSHAKE_LIMIT.as_millis())),
+    }
+}

@@ -1,0 +1,91 @@
+//! Which servers follow by their names, for `agent check`, and what the others lack.
+
+use std::collections::BTreeSet;
+use std::fs::OpenOptions;
+use std::path::Path;
+
+use cfgserver_model::Address;
+
+use crate::config::HOSTS_FILE;
+use crate::output::command::Commands;
+use crate::output::names::host_name;
+use crate::output::proxy::names_fault;
+use crate::proxy_file::{Server, Template};
+use crate::state::read_status;
+use crate::status::Status;
+use crate::{Config, Proxy, ProxyKind, Table};
+
+/// How servers follow a new primary.
+pub(super) enum Way {
+    /// By names, as `agent.toml` wants it.
+    Names,
+    /// By restarts. Names would do.
+    Restarts,
+    /// By restarts, and this is why.
+    OnlyRestarts(String),
+    /// The proxy is another one than twemproxy, and follows in its own way.
+    Itself,
+}
+
+impl Way {
+    pub(super) async fn of(config: &Config, proxy: &Proxy, commands: &Commands) -> Self {
+        if proxy.kind != ProxyKind::Nutcracker {
+            return Self::Itself;
+        }
+        let hosts = proxy.names.as_ref().map_or(Path::new(HOSTS_FILE), |names| &names.hosts);
+        // Opened as the agent does, and not changed.
+        let opened = OpenOptions::new().read(true).write(true).open(hosts);
+        let unwritable = opened
+            .err()
+            .map(|error| format!("cannot write {}: {error}", hosts.display()));
+        // A full disk, or a name that is taken, is only known to an agent that has written it.
+        let status = read_status(&config.state_dir).ok().flatten();
+        let status = status.and_then(|text| serde_json::from_str::<Status>(&text).ok());
+        let seen = status.and_then(|status| status.delivering.output.names_fault);
+        match (names_fault(proxy, commands).await.or(unwritable).or(seen), &proxy.names) {
+            (Some(fault), _) => Self::OnlyRestarts(fault),
+            (None, Some(_)) => Self::Names,
+            (None, None) => Self::Restarts,
+        }
+    }
+
+    /// What holds for the whole file.
+    pub(super) fn lines(&self, template: &Template) -> Vec<String> {
+        const COSTS: &str = "each new primary restarts the proxy, which closes all connections of clients";
+        let all = match self {
+            Self::Names => None,
+            Self::Restarts => Some(format!("{COSTS}. Without restarts: names = true in [proxy]")),
+            Self::OnlyRestarts(fault) => Some(format!("{COSTS}: {fault}")),
+            Self::Itself => return Vec::new(),
+        };
+        let pools: BTreeSet<&str> = template.servers().iter().map(|server| server.pool.as_str()).collect();
+        let waits = |pool: &&str| matches!(self, Self::Names) && template.setting(pool, "timeout").is_none();
+        let without_limit = pools.into_iter().filter(waits).map(|pool| {
+            format!(
+                "pool {pool} has no timeout: when a primary hangs, its clients wait until the agent restarts the proxy. With timeout: 400 \
+                 they wait for 0.4 s"
+            )
+        });
+        all.into_iter().chain(without_limit).collect()
+    }
+
+    /// What a server adds to the line with its group.
+    pub(super) fn of_server(&self, template: &Template, server: &Server, group: &str, table: &Table) -> String {
+        if !matches!(self, Self::Names) {
+            return String::new();
+        }
+        if !template.takes_names(&server.pool) {
+            return ", by restarts: servers in brackets have no names, write one a line".to_owned();
+        }
+        let port = server.primary().map(|address| address.port);
+        if host_name(&server.pool, &server.ring_name(), port.unwrap_or(0), "").is_none() {
+            return ", by restarts: its name or that of its pool has letters that no host name may have".to_owned();
+        }
+        let members = table.members.get(group).into_iter().flatten();
+        let others: BTreeSet<u16> = members.map(|address: &Address| address.port).collect();
+        match others.iter().find(|other| Some(**other) != port) {
+            Some(other) => format!(", by its name, and by a restart when its primary moves to port {other}"),
+            None => ", by its name".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The list of clients that BDRP serves, from the `clients` of the pools that its file follows.
+//!
+//! BDRP reads it with `-w FOLDER/FILE`, one list for all pools of the process (`nc_whitelist.c`, `nc_proxy.c`):
+//!
+//! - A line has an IPv4 address, a space, and `r`, `w` or `rw`. There are no ranges. `#` begins a comment, and a line is cut in two
+//!   behind 99 bytes. Everything behind the first 10,000 addresses is ignored.
+//! - Beside it, a file `bns` has to exist: without it no list is ever used, and everybody is refused. BDRP puts its lines into a
+//!   shell command that asks Baidu's directory of services, so an empty one is made, and one that is there stays.
+//! - Every two seconds BDRP looks whether the date of one of them has changed, in whole seconds, and then reads both. So the proxy
+//!   needs no restart.
+//! - The rights of a client are looked up when it connects: a connection that is open keeps them.
+
+use std::fmt::Write;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use cfgserver_client::pending_file::{self, PendingFile};
+use cfgserver_model::pools::Clients;
+use cfgserver_model::text::count;
+use tracing::{info, warn};
+
+use crate::config::BDRP_SERVICES;
+use crate::{PoolDocument, Process, Proxy, ProxyKind};
+
+const HEAD: &str = "# Written by cfgserver agent: change clients in the fleet file.\n";
+
+/// The list of clients of one BDRP.
+#[derive(Debug)]
+pub(super) struct ClientList {
+    proxy: Proxy,
+    /// Why BDRP does not serve the clients of the pools, and no others.
+    fault: Option<String>,
+}
+
+impl ClientList {
+    pub(super) fn new(proxy: &Proxy) -> Self {
+        Self {
+            proxy: proxy.clone(),
+            fault: None,
+        }
+    }
+
+    /// Writes the list if these pools have other clients. After a fault the old one stays.
+    pub(super) fn update(&mut self, pools: Result<Vec<&PoolDocument>, String>) {
+        let fault = match &self.proxy.clients_file {
+            None => remarks(&self.proxy, pools).pop(),
+            Some(file) => {
+                let written = common(pools).and_then(|clients| write(file, clients, &self.proxy.template));
+                written.err().map(|fault| stays(file, &fault))
+            }
+        };
+        if let Some(fault) = fault.as_ref().filter(|fault| self.fault.as_ref() != Some(fault)) {
+            warn!(target: "cfgserver::agent", fault, "the proxy does not serve the clients of the fleet file");
+        }
+        self.fault = fault;
+    }
+
+    /// Why the list is not as it should be; `None` also if the operator has not said where it is.
+    pub(super) fn fault(&self) -> Option<&String> {
+        self.fault.as_ref().filter(|_| self.proxy.clients_file.is_some())
+    }
+}
+
+fn stays(file: &Path, fault: &str) -> String {
+    format!("{} stays as it is: {fault}", file.display())
+}
+
+/// The clients of all pools of a process. One that does not follow would lose those that it has.
+fn common(pools: Result<Vec<&PoolDocument>, String>) -> Result<&Clients, String> {
+    let pools = pools.map_err(|fault| format!("{fault}, and BDRP has one list for all pools of a process"))?;
+    let first = *pools.first().ok_or("the proxy's file has no pool")?;
+    if let Some(other) = pools.iter().find(|other| other.clients != first.clients) {
+        return Err(format!(
+            "the pools {} and {} have different clients in the fleet file, and BDRP has one list for all pools of a process",
+            first.pool, other.pool
+        ));
+    }
+    if first.clients.is_empty() {
+        return Err(format!(
+            "pool {} has no clients in the fleet file. If BDRP is to serve everybody: start it without -w, and remove clients-file",
+            first.pool
+        ));
+    }
+    first
+        .clients
+        .check()
+        .map_err(|fault| format!("pool {}: {fault}", first.pool))?;
+    Ok(&first.clients)
+}
+
+fn text(clients: &Clients) -> String {
+    let mut text = HEAD.to_owned();
+    for (address, rights) in clients.addresses() {
+        // Writing to a String cannot fail.
+        _ = writeln!(text, "{address} {}", rights.word());
+    }
+    text
+}
+
+/// Replaces the list if it differs. New files get owner and mode of `model`.
+fn write(file: &Path, clients: &Clients, model: &Path) -> Result<(), String> {
+    let services = file.with_file_name(BDRP_SERVICES);
+    if !services.exists() {
+        let new = PendingFile::write(&services, b"", model);
+        let cannot = |error| format!("cannot write {}, which BDRP needs: {error}", services.display());
+        new.and_then(PendingFile::install).map_err(cannot)?;
+    }
+    let text = text(clients);
+    if pending_file::read(file).is_ok_and(|present| present == text.as_bytes()) {
+        return Ok(());
+    }
+    let replace = || {
+        let new = PendingFile::write(file, text.as_bytes(), model)?;
+        set_later_date(new.path(), file)?;
+        new.install()
+    };
+    replace().map_err(|error: io::Error| format!("cannot write it: {error}"))?;
+    info!(target: "cfgserver::agent", file = %file.display(), clients = text.lines().count() - 1, "clients written");
+    Ok(())
+}
+
+/// BDRP would overlook a second change within one second.
+fn set_later_date(new: &Path, old: &Path) -> io::Result<()> {
+    let Ok(old) = fs::metadata(old) else { return Ok(()) };
+    let new = File::open(new)?;
+    if new.metadata()?.mtime() <= old.mtime() {
+        new.set_modified(old.modified()? + Duration::from_secs(1))?;
+    }
+    Ok(())
+}
+
+/// What `agent check` says of the clients of these pools.
+pub(super) fn remarks(proxy: &Proxy, pools: Result<Vec<&PoolDocument>, String>) -> Vec<String> {
+    let Some(file) = &proxy.clients_file else {
+        let mut known = pools.iter().flatten();
+        let Some(pool) = known.find(|pool| !pool.clients.is_empty()) else {
+            return Vec::new();
+        };
+        let why = match proxy.kind {
+            ProxyKind::Bdrp => "clients-file in [proxy] is missing, and the option -w of BDRP with that path",
+            ProxyKind::Nutcracker | ProxyKind::Netease => "only BDRP can refuse clients",
+        };
+        return vec![format!("the clients of pool {} protect nothing here: {why}", pool.pool)];
+    };
+    let shown = file.display();
+    let mut remarks = vec![match common(pools) {
+        Ok(clients) => format!("{shown} gets {}", count(clients.addresses().len() as u64, "client")),
+        Err(fault) => stays(file, &fault),
+    }];
+    let name = file.file_name().map(|name| name.to_string_lossy());
+    if let (Process::Run(words), Some(name)) = (&proxy.process, name)
+        && !words.iter().any(|word| word.contains(name.as_ref()))
+    {
+        remarks.push(format!(
+            "run lacks \"-w\", \"{shown}\": without it BDRP serves everybody"
+        ));
+    }
+    remarks
+}

@@ -1,0 +1,309 @@
+//! Connections of the proxy to addresses that its names no longer have.
+//!
+//! A connection stays where it was opened, also when the name means another address by now. A former primary refuses writes, and one
+//! that hangs answers nothing. So its connections are closed:
+//!
+//! ```text
+//! it answers                    CLIENT KILL, with the password that the proxy has
+//! it refuses that               the proxy is restarted, as a last resort
+//! it does not answer            the `timeout` of the pool closes them with their next request; without one the proxy is restarted
+//! it has ended them already     the next request closes them: the end was lost while a link was cut
+//! they are opened again         the proxy is restarted, and follows by restarts from then on
+//! they cannot be seen           the same
+//! ```
+//!
+//! Only the connections of the proxy are closed: those of the process that listens for its clients. If this host does not show that, because
+//! the agent may not look into the processes of others, they are those of its user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Age, HostPort, Instant};
+use cfgserver_redis::{Link, LinkError, auth, request};
+use futures_util::future::join_all;
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use super::sockets::Owner;
+
+/// How long connections to a former address are looked for: one may be opened while the name changes.
+const LOOK_FOR_MS: Age = 2_000;
+/// Closing connections does not help if there are still some after so long.
+const FUTILE_MS: Age = 2_000;
+/// The pause between two looks, by the time since the last change: clients wait at first.
+const PAUSES: [(Age, Duration); 4] = [
+    (100, Duration::from_millis(10)),
+    (500, Duration::from_millis(50)),
+    (10_000, Duration::from_millis(250)),
+    (Age::MAX, Duration::from_secs(5)),
+];
+const CALL_LIMIT: Duration = Duration::from_millis(500);
+
+/// A primary that was replaced, as a proxy used it.
+#[derive(Clone, Debug)]
+pub(super) struct Former {
+    pub(super) address: Address,
+    /// The `redis_auth` of the pool; empty without one.
+    pub(super) password: String,
+    /// The `timeout` of the pool; 0 without one.
+    pub(super) timeout_ms: Age,
+    /// The connections to close, if other names lead there; `None`: all.
+    pub(super) connections: Option<BTreeSet<SocketAddr>>,
+}
+
+/// Former primaries that answer, with the first request to close connections.
+type Answering = BTreeMap<Address, Instant>;
+
+/// Why the proxy must be restarted; the gravest reason is last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stay {
+    /// Connections to a former primary stay open.
+    Open,
+    /// The proxy opens new ones: it finds the former address under the name, and would after a restart.
+    Reopened,
+    /// Nobody is seen to listen where the proxy should: its connections are not seen either.
+    Unseen,
+}
+
+/// Closes the proxy's connections to former addresses.
+pub(super) struct FormerConnections(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    /// Each with the moment when it was replaced.
+    formers: Mutex<BTreeMap<Address, (Former, Instant)>>,
+    /// Where the proxy listens, as its file says it.
+    listen: Mutex<String>,
+    has_new: Notify,
+    must_restart: Mutex<Option<Stay>>,
+}
+
+impl FormerConnections {
+    /// `changed` is notified when the proxy must be restarted.
+    pub(super) fn new(tasks: &Tasks, clock: Clock, changed: Arc<Notify>) -> Self {
+        let shared = Arc::<Shared>::default();
+        tasks.spawn_until_stopped("former connections", shared.clone().run(clock, changed));
+        Self(shared)
+    }
+
+    /// Whether the proxy must be restarted, since the last call.
+    pub(super) fn take_must_restart(&self) -> Option<Stay> {
+        lock(&self.0.must_restart).take()
+    }
+
+    /// The proxy was restarted: it has no earlier connection, and that it did not listen meanwhile means nothing.
+    pub(super) fn forget(&self) {
+        lock(&self.0.formers).clear();
+        lock(&self.0.must_restart).take_if(|stay| *stay != Stay::Reopened);
+        self.0.has_new.notify_one();
+    }
+
+    /// Closes connections of the proxy that listens at `listen`. Those to addresses where names lead now stay: a primary may be back where
+    /// it was a moment ago.
+    pub(super) fn close(&self, new: Vec<Former>, present: &BTreeSet<Address>, listen: Option<&str>, now: Instant) {
+        listen.unwrap_or_default().clone_into(&mut lock(&self.0.listen));
+        let mut formers = lock(&self.0.formers);
+        formers.retain(|address, (former, _)| former.connections.is_some() || !present.contains(address));
+        // A look for the known ones alone would hold up that for the next ones.
+        if new.is_empty() && !formers.is_empty() {
+            return;
+        }
+        formers.extend(new.into_iter().map(|former| (former.address, (former, now))));
+        // From another thread: a task that this one wakes runs only after it, and it goes on to write the proxy's file.
+        let shared = self.0.clone();
+        tokio::task::spawn_blocking(move || shared.has_new.notify_one());
+    }
+}
+
+/// The connections that a proxy has to these addresses.
+pub(super) fn connections(listen: Option<&str>, to: &BTreeSet<Address>) -> BTreeMap<Address, BTreeSet<SocketAddr>> {
+    let owner = listen.and_then(Owner::of).filter(|_| !to.is_empty());
+    owner.map(|owner| owner.connections(to)).unwrap_or_default()
+}
+
+impl Shared {
+    async fn run(self: Arc<Self>, clock: Clock, changed: Arc<Notify>) {
+        let (mut proxy, mut was_seen) = (None, false);
+        let mut answering = Answering::new();
+        loop {
+            self.has_new.notified().await;
+            // In advance: it takes a look at every process of the host.
+            self.find(&mut proxy);
+            while let Some(last) = self.last_change() {
+                self.find(&mut proxy);
+                was_seen |= proxy.is_some();
+                match &proxy {
+                    Some(proxy) => self.look(proxy, &mut answering, clock.now()).await,
+                    None => self.miss(was_seen, clock.now()),
+                }
+                if lock(&self.must_restart).is_some() {
+                    changed.notify_one();
+                }
+                let age = clock.now().since(last);
+                let pause = PAUSES.iter().find(|(until, _)| age < *until);
+                let pause = pause.map_or(CALL_LIMIT, |(_, pause)| *pause);
+                let _ = tokio::time::timeout(pause, self.has_new.notified()).await;
+            }
+        }
+    }
+
+    fn find(&self, proxy: &mut Option<Owner>) {
+        if proxy.as_ref().is_none_or(Owner::has_ended) {
+            let listen = lock(&self.listen).clone();
+            *proxy = Owner::of(&listen);
+        }
+    }
+
+    /// When the last of them was replaced; `None` without any.
+    fn last_change(&self) -> Option<Instant> {
+        lock(&self.formers).values().map(|(_, since)| *since).max()
+    }
+
+    /// Nobody listens where the proxy should. One that was seen there does not run.
+    fn miss(&self, was_seen: bool, now: Instant) {
+        let mut formers = lock(&self.formers);
+        let before = formers.len();
+        formers.retain(|_, (_, since)| now.since(*since) < LOOK_FOR_MS);
+        if formers.len() < before && !was_seen {
+            warn!(target: "cfgserver::agent", "the connections of the proxy cannot be seen, restarting it");
+            *lock(&self.must_restart) = Some(Stay::Unseen);
+        }
+    }
+
+    /// Closes what is open, and forgets addresses without connections after a while.
+    async fn look(&self, proxy: &Owner, answering: &mut Answering, now: Instant) {
+        let formers: Vec<(Former, Instant)> = lock(&self.formers).values().cloned().collect();
+        let mut open = proxy.connections(&formers.iter().map(|(former, _)| former.address).collect());
+        for (former, _) in &formers {
+            if let (Some(own), Some(open)) = (&former.connections, open.get_mut(&former.address)) {
+                open.retain(|connection| own.contains(connection));
+            }
+        }
+        open.retain(|_, connections| !connections.is_empty());
+        let kills = formers.iter().filter_map(|(former, _)| {
+            let open = open.get(&former.address)?;
+            Some(async { (former.address, kill(former, open).await) })
+        });
+        let killed: BTreeMap<Address, Killed> = join_all(kills).await.into_iter().collect();
+        let mut known = lock(&self.formers);
+        answering.retain(|address, first| {
+            let is_same_change = known.get(address).is_some_and(|(_, since)| since <= first);
+            is_same_change && !matches!(killed.get(address), Some(Killed::Silent | Killed::Ended))
+        });
+        for (former, since) in formers {
+            let (address, age) = (former.address, now.since(since));
+            let late = age >= former.timeout_ms + LOOK_FOR_MS;
+            let why = match killed.get(&address) {
+                None => {
+                    // The proxy opens a connection only for a request, so that many looks find none.
+                    let may_reopen = answering
+                        .get(&address)
+                        .is_some_and(|first| now.since(*first) < FUTILE_MS + LOOK_FOR_MS);
+                    if age >= LOOK_FOR_MS && !may_reopen {
+                        known.remove(&address);
+                    }
+                    continue;
+                }
+                Some(Killed::Some(connections)) => {
+                    if *connections > 0 {
+                        info!(target: "cfgserver::agent", %address, connections, "connections to a former primary closed");
+                    }
+                    // A primary that hung may answer late, and has closed the connections all the same.
+                    let is_futile = now.since(*answering.entry(address).or_insert(now)) >= FUTILE_MS;
+                    is_futile.then(|| match connections {
+                        0 => (Stay::Open, "it does not know the connections".to_owned()),
+                        _ => (Stay::Reopened, "they are opened again and again".to_owned()),
+                    })
+                }
+                Some(Killed::Refused(why)) => Some((Stay::Open, why.clone())),
+                Some(Killed::Ended) => None,
+                // Its next request ends an idle connection.
+                Some(Killed::Silent) => (late && former.timeout_ms == 0)
+                    .then(|| (Stay::Open, "it hangs, and the pool has no timeout".to_owned())),
+            };
+            if let Some((stay, why)) = why.filter(|_| known.remove(&address).is_some()) {
+                warn!(target: "cfgserver::agent", %address, why, "the proxy stays connected to a former primary, restarting it");
+                let mut must_restart = lock(&self.must_restart);
+                *must_restart = (*must_restart).max(Some(stay));
+            }
+        }
+    }
+}
+
+/// What a former primary replies when it is to close connections.
+enum Killed {
+    Some(usize),
+    /// It has none of them, and no gateway hides their addresses.
+    Ended,
+    Refused(String),
+    Silent,
+}
+
+/// Asks the former primary to close connections.
+async fn kill(former: &Former, open: &BTreeSet<SocketAddr>) -> Killed {
+    let place = HostPort {
+        host: former.address.ip.to_string(),
+        port: former.address.port,
+    };
+    let login = auth("", former.password.as_bytes());
+    let requests: Vec<_> = open
+        .iter()
+        .map(|own| request(["CLIENT", "KILL", &own.to_string()]))
+        .chain([request(["CLIENT", "INFO"])])
+        .collect();
+    let answers = match Link::dial(&place, None, login, CALL_LIMIT).await {
+        Ok(mut link) => link.call(&requests, CALL_LIMIT).await,
+        Err(error) => Err(error),
+    };
+    match answers {
+        Ok(mut answers) => {
+            let is_direct = answers.pop().is_some_and(|info| is_seen_directly(&info, open));
+            // One that has ended by itself is no refusal.
+            let refusal = answers.iter().find_map(|answer| match answer {
+                Reply::Error(why) if !why.contains("No such client") => Some(why.to_string()),
+                _ => None,
+            });
+            let closed = answers
+                .iter()
+                .filter(|answer| !matches!(answer, Reply::Error(_)))
+                .count();
+            match refusal {
+                Some(why) => Killed::Refused(why),
+                None if closed == 0 && is_direct => Killed::Ended,
+                None => Killed::Some(closed),
+            }
+        }
+        Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => Killed::Refused(error.to_string()),
+        Err(_) => Killed::Silent,
+    }
+}
+
+/// Whether an instance sees this host at the address that the connections have here, by its reply to `CLIENT INFO`.
+fn is_seen_directly(info: &Reply, open: &BTreeSet<SocketAddr>) -> bool {
+    let Reply::Bulk(info) = info else { return false };
+    let info = String::from_utf8_lossy(info);
+    let seen = info
+        .split(' ')
+        .find_map(|field| field.strip_prefix("addr=")?.parse::<SocketAddr>().ok());
+    seen.is_some_and(|seen| open.iter().all(|own| own.ip() == seen.ip().to_canonical()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_connection_has_ended_unless_a_gateway_may_hide_it() {
+        let open = BTreeSet::from([SocketAddr::from(([10, 1, 0, 5], 40_000))]);
+        let info = |address: &str| Reply::Bulk(format!("id=7 addr={address} laddr=10.1.0.5:6379 fd=8").into());
+        assert!(is_seen_directly(&info("10.1.0.5:40001"), &open));
+        assert!(!is_seen_directly(&info("10.9.0.1:40001"), &open));
+        assert!(!is_seen_directly(&Reply::Error("ERR unknown subcommand".into()), &open));
+    }
+}

@@ -1,0 +1,237 @@
+//! Finds the groups of servers by their addresses, where the name of a server is not that of its group: `import` calls the group of a
+//! new server `POOL-SERVER`, and takes groups that exist with the names that they have.
+//!
+//! A group that was found stays that of its server: the instance at the address in the file may leave the group, and join another
+//! one. It is found anew when an operator writes another address.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use cfgserver_model::Address;
+use serde::{Deserialize, Serialize};
+use tracing::info;
+
+use super::hosts::{Place, ResolvedHosts};
+use super::plan::{ServerGroups, full_name};
+use crate::Table;
+use crate::proxy_file::{Server, Template};
+use crate::state::SavedFile;
+
+/// The groups that were found, saved on disk.
+#[derive(Debug)]
+pub(super) struct FoundGroups {
+    file: SavedFile,
+    /// `pool/server` -> its group.
+    known: BTreeMap<String, Found>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Found {
+    /// Name of the server.
+    server: String,
+    group: String,
+    /// The address of the server in the file.
+    address: String,
+}
+
+impl FoundGroups {
+    pub(super) fn open(state_dir: &Path) -> Self {
+        let file = SavedFile::new(state_dir, "found.json");
+        let known = file.load().unwrap_or_default();
+        Self { file, known }
+    }
+
+    pub(super) fn save(&self) {
+        self.file.save(&self.known);
+    }
+
+    /// `names` with the groups that were found: `pool/server` -> group. A name that an operator or a pool gives counts more.
+    pub(super) fn with(&self, names: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let is_free =
+            |(full, found): &(&String, &Found)| !names.contains_key(*full) && !names.contains_key(&found.server);
+        let found = self.known.iter().filter(is_free);
+        let found = found.map(|(full, found)| (full.clone(), found.group.clone()));
+        names.clone().into_iter().chain(found).collect()
+    }
+
+    /// Looks for the groups of all servers that only their names lead to one; returns whether that changed anything. `by_name`: the
+    /// groups without those that were found.
+    pub(super) fn update(
+        &mut self,
+        template: &Template,
+        by_name: &ServerGroups,
+        table: &Table,
+        hosts: &ResolvedHosts,
+    ) -> bool {
+        let mut known = BTreeMap::new();
+        let for_writes = pools_for_writes(template, by_name, table, hosts);
+        for (index, named) in by_name.named() {
+            let server = &template.servers()[index];
+            let (full, addresses) = (full_name(server), addresses(server, hosts));
+            let before = self.known.get(&full).filter(|found| {
+                let primary = table.routes.get(&found.group).map(|route| route.primary);
+                // In a file that the agent changes itself, it is where the primary is.
+                found.address == server.address || primary.is_some_and(|primary| addresses.contains(&primary))
+            });
+            let group = match before {
+                Some(found) => Some(found.group.clone()),
+                None => {
+                    let named = (named, by_name.shared.contains(&index));
+                    find(server, named, &addresses, &for_writes, table)
+                }
+            };
+            let Some(group) = group else { continue };
+            if before.is_none() {
+                info!(target: "cfgserver::agent", server = full, address = server.address, group, "group found by the address");
+            }
+            let found = Found {
+                server: server.name.clone().unwrap_or_default(),
+                group,
+                address: server.address.clone(),
+            };
+            known.insert(full, found);
+        }
+        let differs = known != self.known;
+        self.known = known;
+        differs
+    }
+}
+
+/// The group that has one of these instances.
+fn owner<'t>(addresses: &[Address], table: &'t Table) -> Option<&'t String> {
+    let mut owners = addresses
+        .iter()
+        .filter_map(|address| table.owners.get(address)?.as_ref());
+    owners.next()
+}
+
+/// The group that has an instance at the address of a server.
+pub(super) fn owner_of(server: &Server, table: &Table, hosts: &ResolvedHosts) -> Option<String> {
+    owner(&addresses(server, hosts), table).cloned()
+}
+
+/// The group of a server that has its address, unless the group `named` is meant.
+fn find(
+    server: &Server,
+    (named, is_shared): (&str, bool),
+    addresses: &[Address],
+    for_writes: &BTreeSet<&str>,
+    table: &Table,
+) -> Option<String> {
+    let owner = owner(addresses, table).filter(|owner| *owner != named)?;
+    let made = format!("{}-{}", server.pool, server.name.as_deref().unwrap_or_default());
+    // A file that is older than a move has the address of an instance that belongs to another group by now.
+    let is_open = is_shared || !table.routes.contains_key(named);
+    let is_meant = *owner == made || is_open && for_writes.contains(server.pool.as_str());
+    is_meant.then(|| owner.clone())
+}
+
+/// The pools with a server that is a primary at present. One of replicas may be for reads, and its addresses stay.
+fn pools_for_writes<'t>(
+    template: &'t Template,
+    by_name: &ServerGroups,
+    table: &Table,
+    hosts: &ResolvedHosts,
+) -> BTreeSet<&'t str> {
+    let is_primary = |server: &&Server| {
+        let addresses = addresses(server, hosts);
+        let route = owner(&addresses, table).and_then(|owner| table.routes.get(owner));
+        route.is_some_and(|route| addresses.contains(&route.primary))
+    };
+    let servers = by_name.named().map(|(index, _)| &template.servers()[index]);
+    servers.filter(is_primary).map(|server| server.pool.as_str()).collect()
+}
+
+fn addresses(server: &Server, hosts: &ResolvedHosts) -> Vec<Address> {
+    match hosts.place(server) {
+        Place::At(addresses) => addresses,
+        Place::Unresolved(_) | Place::LookedUp | Place::Nowhere => Vec::new(),
+    }
+}
+
+/// The groups that servers have by their names alone, with the addresses of these servers: other groups may have them.
+pub(super) fn to_find(
+    template: &Template,
+    by_name: &ServerGroups,
+    hosts: &ResolvedHosts,
+) -> BTreeMap<String, BTreeSet<Address>> {
+    let mut servers: BTreeMap<String, BTreeSet<Address>> = BTreeMap::new();
+    for (index, named) in by_name.named() {
+        let addresses = addresses(&template.servers()[index], hosts);
+        servers.entry(named.to_owned()).or_default().extend(addresses);
+    }
+    servers
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::Route;
+    use crate::proxy_file::ProxyKind;
+
+    const TEXT: &str = "orders:\n  servers:\n   - 10.0.0.1:1:1 a\n";
+
+    /// What is found for the server `orders/a`, with these groups and the groups of instances.
+    fn update(found: &mut FoundGroups, text: &str, groups: &[(&str, &str)], owners: &[(&str, &str)]) -> Option<String> {
+        let template = Template::parse(text, ProxyKind::Nutcracker).unwrap();
+        let by_name = ServerGroups::by_name(&template, ProxyKind::Nutcracker, &BTreeMap::new());
+        let mut table = Table::default();
+        for (group, primary) in groups {
+            let route = Route {
+                primary: primary.parse().unwrap(),
+                version: 1,
+                replicas: BTreeSet::new(),
+            };
+            table.routes.insert((*group).to_owned(), route);
+        }
+        for (address, group) in owners {
+            let group = Some((*group).to_owned()).filter(|group| !group.is_empty());
+            table.owners.insert(address.parse().unwrap(), group);
+        }
+        found.update(&template, &by_name, &table, &ResolvedHosts::default());
+        found.with(&BTreeMap::new()).remove("orders/a")
+    }
+
+    fn new() -> FoundGroups {
+        FoundGroups::open(Path::new("/nonexistent"))
+    }
+
+    #[test]
+    fn a_server_follows_the_group_that_has_its_address_if_none_has_its_name() {
+        let group = |groups: &[_], owner| update(&mut new(), TEXT, groups, &[("10.0.0.1:1", owner)]);
+        assert_eq!(group(&[], "orders-a").as_deref(), Some("orders-a"));
+        assert_eq!(group(&[("kept", "10.0.0.1:1")], "kept").as_deref(), Some("kept"));
+        let for_reads = group(&[("kept", "10.0.0.2:1")], "kept");
+        assert_eq!(for_reads, None, "all servers of the pool are replicas");
+        assert_eq!(group(&[], ""), None);
+        assert_eq!(group(&[("a", "10.0.0.1:1")], "a"), None, "its name leads there");
+        let older = group(&[("a", "10.0.0.9:1"), ("kept", "10.0.0.1:1")], "kept");
+        assert_eq!(older, None, "the address may be older than a move");
+        let made = group(&[("a", "10.0.0.9:1")], "orders-a");
+        assert_eq!(made.as_deref(), Some("orders-a"), "group a belongs to another pool");
+    }
+
+    #[test]
+    fn a_group_that_was_found_stays_until_an_operator_writes_another_address() {
+        let mut found = new();
+        let kept = Some("kept".to_owned());
+        let first = update(&mut found, TEXT, &[("kept", "10.0.0.1:1")], &[("10.0.0.1:1", "kept")]);
+        assert_eq!(first, kept);
+        let moved = [("kept", "10.0.0.2:1"), ("other", "10.0.0.3:1")];
+        let owners = [("10.0.0.1:1", "other"), ("10.0.0.3:1", "other")];
+        assert_eq!(
+            update(&mut found, TEXT, &moved, &owners),
+            kept,
+            "the instance has another group"
+        );
+        let written = TEXT.replace("10.0.0.1", "10.0.0.2");
+        assert_eq!(
+            update(&mut found, &written, &moved, &owners),
+            kept,
+            "the agent has written it"
+        );
+        let edited = TEXT.replace("10.0.0.1", "10.0.0.3");
+        assert_eq!(update(&mut found, &edited, &moved, &owners).as_deref(), Some("other"));
+    }
+}

@@ -1,0 +1,237 @@
+//! Runs the operator's hook command with what has changed since it succeeded last.
+//!
+//! One call at a time, repeated until the command succeeds with the newest table. Changes during a call or a failure are
+//! combined into the next call.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_model::Instant;
+use serde::Serialize;
+use tokio::sync::{Notify, watch};
+use tracing::{info, warn};
+
+use super::command::{Commands, Job};
+use super::status::{HookStatus, Move};
+use crate::state::SavedFile;
+use crate::{Config, Hook, Route, Table};
+
+/// First pause after a failure; it doubles.
+const PAUSE_MS: u64 = 1_000;
+const PAUSE_MAX_MS: u64 = 30_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Input {
+    table: Table,
+    /// Group -> its servers in the proxy's file.
+    servers: BTreeMap<String, BTreeSet<String>>,
+}
+
+/// Handle of the task that runs the hook.
+pub(super) struct HookRunner {
+    /// Groups whose changes run the command; `None`: those of the proxy's file.
+    pub(super) groups: Option<BTreeSet<String>>,
+    newest: watch::Sender<Input>,
+    status: Arc<Mutex<HookStatus>>,
+}
+
+impl HookRunner {
+    pub(super) fn start(
+        config: &Config,
+        hook: &Hook,
+        clock: Clock,
+        commands: &Commands,
+        status_changed: &Arc<Notify>,
+    ) -> Self {
+        let (newest, input) = watch::channel(Input::default());
+        let status = Arc::new(Mutex::new(HookStatus::default()));
+        let delivered_file = SavedFile::new(&config.state_dir, "hook.json");
+        let task = HookTask {
+            hook: hook.clone(),
+            delivered: delivered_file.load().unwrap_or_default(),
+            delivered_file,
+            clock,
+            commands: commands.clone(),
+            status: status.clone(),
+            status_changed: status_changed.clone(),
+        };
+        commands.tasks.spawn_until_stopped("hook", task.run(input));
+        Self {
+            groups: hook.groups.clone(),
+            newest,
+            status,
+        }
+    }
+
+    /// Sets the newest table. Groups that were not found yet are left out.
+    pub(super) fn update(&self, table: &Table, servers: BTreeMap<String, BTreeSet<String>>) {
+        let is_wanted = |group: &String| match &self.groups {
+            Some(groups) => groups.contains(group),
+            None => servers.contains_key(group),
+        };
+        let routes = table.routes.iter().filter(|(group, _)| is_wanted(group));
+        let input = Input {
+            table: Table {
+                cluster: table.cluster.clone(),
+                routes: routes.map(|(group, route)| (group.clone(), route.clone())).collect(),
+                ..Table::default()
+            },
+            servers,
+        };
+        self.newest.send_if_modified(|newest| {
+            let differs = *newest != input;
+            if differs {
+                // Set here, because the status would show no pending change until the task runs.
+                lock(&self.status).pending = true;
+            }
+            *newest = input;
+            differs
+        });
+    }
+
+    pub(super) fn status(&self) -> HookStatus {
+        lock(&self.status).clone()
+    }
+}
+
+struct HookTask {
+    hook: Hook,
+    /// The table with which the command succeeded last.
+    delivered: Table,
+    delivered_file: SavedFile,
+    clock: Clock,
+    commands: Commands,
+    status: Arc<Mutex<HookStatus>>,
+    status_changed: Arc<Notify>,
+}
+
+impl HookTask {
+    async fn run(mut self, mut input: watch::Receiver<Input>) {
+        let mut pause_ms = 0;
+        let mut last_call = self.clock.now();
+        loop {
+            let newest = input.borrow_and_update().clone();
+            let Some(document) = document(&self.delivered, &newest) else {
+                if !input.has_changed().unwrap_or(false) {
+                    pause_ms = 0;
+                    self.update_status(|status| {
+                        status.pending = false;
+                        // The change with which the command failed was reverted.
+                        status.fault = None;
+                    });
+                }
+                if input.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            self.update_status(|status| status.pending = true);
+            if pause_ms > 0 && !self.pause(&mut input, last_call, pause_ms).await {
+                return;
+            }
+            // A change during the pause belongs into this call.
+            if pause_ms > 0 && input.has_changed().unwrap_or(false) {
+                pause_ms = 0;
+                continue;
+            }
+            last_call = self.clock.now();
+            pause_ms = match self.call(&document).await {
+                Ok(()) => {
+                    self.succeeded(newest.table);
+                    0
+                }
+                Err(reason) => {
+                    warn!(target: "cfgserver::agent", reason, "hook failed, will retry");
+                    self.update_status(|status| status.fault = Some(reason));
+                    (pause_ms * 2).clamp(PAUSE_MS, PAUSE_MAX_MS)
+                }
+            };
+        }
+    }
+
+    /// Waits after a failure; returns `false` when the agent stops. A new change can remove the reason of the failure, so
+    /// it shortens the pause to [`PAUSE_MS`].
+    async fn pause(&self, input: &mut watch::Receiver<Input>, last_call: Instant, pause_ms: u64) -> bool {
+        self.clock.sleep_until(last_call.plus(PAUSE_MS)).await;
+        tokio::select! {
+            () = self.clock.sleep_until(last_call.plus(pause_ms)) => true,
+            changed = input.changed() => {
+                input.mark_changed();
+                changed.is_ok()
+            }
+        }
+    }
+
+    async fn call(&self, document: &Document) -> Result<(), String> {
+        let mut input = serde_json::to_vec(document).map_err(|error| error.to_string())?;
+        input.push(b'\n');
+        let job = Job {
+            words: &self.hook.command,
+            input,
+            limit: self.hook.timeout,
+            ..Job::default()
+        };
+        self.commands.run(job).await.map(drop)
+    }
+
+    fn succeeded(&mut self, table: Table) {
+        self.delivered_file.save(&table);
+        info!(target: "cfgserver::agent", groups = table.routes.len(), "hook succeeded");
+        self.delivered = table;
+        let wall = self.clock.wall();
+        self.update_status(|status| {
+            status.last_success = Some(wall);
+            status.fault = None;
+        });
+    }
+
+    fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
+        let mut status = lock(&self.status);
+        let before = status.clone();
+        change(&mut status);
+        if *status != before {
+            self.status_changed.notify_one();
+        }
+    }
+}
+
+/// The JSON document on the command's standard input.
+#[derive(Debug, Serialize)]
+struct Document {
+    cluster: Option<String>,
+    /// Changed primaries. Empty when only replicas have changed.
+    changes: Vec<Move>,
+    groups: BTreeMap<String, Route>,
+}
+
+/// The document for the next call; `None` if no address has changed.
+fn document(delivered: &Table, input: &Input) -> Option<Document> {
+    let mut changes = Vec::new();
+    let mut differs = false;
+    for (group, route) in &input.table.routes {
+        let before = delivered.routes.get(group);
+        differs |= before.is_none_or(|before| (before.primary, &before.replicas) != (route.primary, &route.replicas));
+        let from = before.map(|before| before.primary);
+        if from == Some(route.primary) {
+            continue;
+        }
+        let change = |server| Move {
+            group: group.clone(),
+            server,
+            from: from.map(|from| from.to_string()),
+            to: route.primary.to_string(),
+            version: route.version,
+        };
+        match input.servers.get(group) {
+            Some(servers) => changes.extend(servers.iter().map(|server| change(Some(server.clone())))),
+            None => changes.push(change(None)),
+        }
+    }
+    differs.then(|| Document {
+        cluster: input.table.cluster.clone(),
+        changes,
+        groups: input.table.routes.clone(),
+    })
+}

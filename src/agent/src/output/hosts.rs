@@ -1,0 +1,130 @@
+//! The IP addresses of the host names in the proxy's file.
+//!
+//! The cluster knows instances by IP address, so a server with a host name is recognised as a member of a group only when the
+//! name is resolved. Names are resolved in a task of their own: a slow name server must not delay a failover.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cfgserver_io::net;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::Address;
+use futures_util::future::join_all;
+use tokio::sync::watch;
+
+use crate::proxy_file::{Server, Template};
+use crate::run::publish;
+
+const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
+/// Names are resolved again this often, and those without an address more often.
+const AGAIN: Duration = Duration::from_secs(60);
+const FAILED_AGAIN: Duration = Duration::from_secs(5);
+/// How long the first use of a file waits for its names.
+const FIRST_LIMIT: Duration = Duration::from_millis(500);
+
+/// Host name -> its addresses; none if it cannot be resolved. Names that are missing have not been looked up yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ResolvedHosts(BTreeMap<String, BTreeSet<IpAddr>>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    At(Vec<Address>),
+    /// Its host name cannot be resolved.
+    Unresolved(String),
+    LookedUp,
+    /// It has no host: a Unix socket, or a group whose address the proxy asks for.
+    Nowhere,
+}
+
+impl ResolvedHosts {
+    pub(super) async fn look_up(names: BTreeSet<String>) -> Self {
+        let look_up = |name: String| async move {
+            let found = net::resolve(name.clone(), RESOLVE_LIMIT).await.unwrap_or_default();
+            (name, found.into_iter().map(|ip| ip.to_canonical()).collect())
+        };
+        Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect())
+    }
+
+    pub(super) fn place(&self, server: &Server) -> Place {
+        if let Some(address) = server.primary() {
+            return Place::At(vec![address]);
+        }
+        let Some((name, port)) = host_name(server) else {
+            return Place::Nowhere;
+        };
+        match self.0.get(name) {
+            None => Place::LookedUp,
+            Some(ips) if ips.is_empty() => Place::Unresolved(name.to_owned()),
+            Some(ips) => Place::At(ips.iter().map(|ip| Address { ip: *ip, port }).collect()),
+        }
+    }
+}
+
+/// The host name and port of a server that has no IP address.
+fn host_name(server: &Server) -> Option<(&str, u16)> {
+    let (host, port) = server.address.rsplit_once(':')?;
+    let is_name = server.primary().is_none() && !host.starts_with('/');
+    is_name.then(|| Some((host, port.parse().ok()?)))?
+}
+
+pub(super) fn host_names<'t>(files: impl IntoIterator<Item = &'t Template>) -> BTreeSet<String> {
+    let servers = files.into_iter().flat_map(Template::servers);
+    servers
+        .filter_map(|server| Some(host_name(server)?.0.to_owned()))
+        .collect()
+}
+
+/// Keeps the addresses of host names up to date.
+pub(super) struct HostNames {
+    wanted: watch::Sender<BTreeSet<String>>,
+    found: watch::Receiver<ResolvedHosts>,
+}
+
+impl HostNames {
+    pub(super) fn start(tasks: &Tasks) -> Self {
+        let (wanted, names) = watch::channel(BTreeSet::new());
+        let (known, found) = watch::channel(ResolvedHosts::default());
+        tasks.spawn_until_stopped("host names", resolve(names, known));
+        Self { wanted, found }
+    }
+
+    /// Sets the names, and waits a moment for new ones. Returns the addresses that are known.
+    pub(super) async fn want(&mut self, names: BTreeSet<String>) -> ResolvedHosts {
+        let is_new = self.wanted.send_if_modified(|wanted| {
+            let is_new = !names.is_subset(wanted);
+            *wanted = names.clone();
+            is_new
+        });
+        if is_new {
+            let all = self
+                .found
+                .wait_for(|found| names.iter().all(|name| found.0.contains_key(name)));
+            let _ = tokio::time::timeout(FIRST_LIMIT, all).await;
+        }
+        self.found.borrow_and_update().clone()
+    }
+
+    /// Whether addresses have changed since the last call of [`HostNames::want`].
+    pub(super) fn have_changed(&self) -> bool {
+        self.found.has_changed().unwrap_or(false)
+    }
+}
+
+async fn resolve(mut names: watch::Receiver<BTreeSet<String>>, known: watch::Sender<ResolvedHosts>) {
+    loop {
+        let wanted = names.borrow_and_update().clone();
+        let mut found = ResolvedHosts::look_up(wanted.clone()).await;
+        // While no name server replies, the last addresses stay.
+        for (name, ips) in found.0.iter_mut().filter(|(_, ips)| ips.is_empty()) {
+            ips.extend(known.borrow().0.get(name).into_iter().flatten());
+        }
+        let has_failed = found.0.values().any(BTreeSet::is_empty);
+        let pause = if has_failed { FAILED_AGAIN } else { AGAIN };
+        publish(&known, &found);
+        tokio::select! {
+            changed = names.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(pause), if !wanted.is_empty() => {}
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Whether the proxy answers its clients. One that hangs still listens, and its process still runs.
+//!
+//! What does not live here: whether there is a proxy at all (`service`, `supervisor`). One that listens at a Unix socket is not asked.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::{lock, net};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use super::sockets::is_listening;
+
+/// Pause between two requests.
+const ASK_EVERY: Duration = Duration::from_secs(5);
+const REPLY_LIMIT: Duration = Duration::from_secs(5);
+/// So many requests in a row without a reply: the proxy hangs. A single one may have met a busy moment.
+const UNANSWERED_MAX: u32 = 2;
+/// A proxy that does not know it closes the connection, and so shows that it works.
+const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+
+/// What the task that asks the proxy has found.
+#[derive(Debug, Default)]
+pub(super) struct Liveness {
+    /// Where the proxy listens; empty while that is not known.
+    listen: Mutex<String>,
+    hangs: AtomicBool,
+}
+
+impl Liveness {
+    /// Asks the proxy now and then until the tasks stop. Notifies `changed` when it hangs, and when it answers again.
+    pub(super) fn start(tasks: &Tasks, changed: Arc<Notify>) -> Arc<Self> {
+        let liveness = Arc::new(Self::default());
+        tasks.spawn_until_stopped("liveness", liveness.clone().run(changed));
+        liveness
+    }
+
+    /// Whether the proxy at this address hangs.
+    pub(super) fn hangs(&self, listen: &str) -> bool {
+        let mut known = lock(&self.listen);
+        if *known != listen {
+            listen.clone_into(&mut known);
+            self.hangs.store(false, Ordering::Relaxed);
+        }
+        self.hangs.load(Ordering::Relaxed)
+    }
+
+    /// The same in words, for the status of the agent.
+    pub(super) fn fault(&self) -> Option<String> {
+        let is_hanging = self.hangs.load(Ordering::Relaxed);
+        is_hanging.then(|| {
+            format!(
+                "the proxy runs, and does not reply to clients at {}",
+                lock(&self.listen)
+            )
+        })
+    }
+
+    async fn run(self: Arc<Self>, changed: Arc<Notify>) {
+        let mut unanswered = 0;
+        loop {
+            tokio::time::sleep(ASK_EVERY).await;
+            let listen = lock(&self.listen).clone();
+            unanswered = match listen.is_empty() || listen.starts_with('/') || answers(&listen, REPLY_LIMIT).await {
+                true => 0,
+                false => unanswered + 1,
+            };
+            let hangs = unanswered >= UNANSWERED_MAX;
+            if self.hangs.swap(hangs, Ordering::Relaxed) != hangs {
+                match hangs {
+                    true => warn!(target: "cfgserver::agent", listen, "the proxy does not reply to clients"),
+                    false => info!(target: "cfgserver::agent", listen, "the proxy replies to clients again"),
+                }
+                changed.notify_one();
+            }
+        }
+    }
+}
+
+/// Whether the proxy replies, or closes the connection. Nothing is known of one that does not listen on this host.
+async fn answers(listen: &str, limit: Duration) -> bool {
+    let exchange = async {
+        let mut stream = net::connect(listen, limit).await?;
+        stream.write_all(PING).await?;
+        stream.read(&mut [0]).await
+    };
+    match tokio::time::timeout(limit, exchange).await {
+        Ok(Err(error)) if error.kind() == io::ErrorKind::TimedOut => !is_listening(listen),
+        Ok(_) => true,
+        Err(_) => !is_listening(listen),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const SOON: Duration = Duration::from_millis(200);
+
+    #[tokio::test]
+    async fn a_proxy_that_listens_and_is_silent_does_not_answer() {
+        let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        assert!(!answers(&address, SOON).await, "nobody accepts the connection");
+        let closes = async {
+            // The connection from before is still there.
+            for _ in 0..2 {
+                drop(listener.accept().await.unwrap());
+            }
+        };
+        let (answered, ()) = tokio::join!(answers(&address, SOON), closes);
+        assert!(answered, "it closes connections with requests that it does not know");
+        drop(listener);
+        assert!(
+            answers(&address, SOON).await,
+            "without a listener this is not the question"
+        );
+    }
+}

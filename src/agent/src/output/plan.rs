@@ -1,0 +1,332 @@
+//! Plans the content of the proxy's file: which server follows which group, and where. Pure.
+//!
+//! What does not live here: the format of the file (`template`), and reading or writing it (`proxy`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use cfgserver_model::{Address, GroupName};
+
+use super::status::{Move, Unfollowed};
+use crate::config::WithoutReplica;
+use crate::proxy_file::{Placement, ProxyKind, Server, Template};
+use crate::{PoolNames, Route, Table};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServerGroups {
+    /// Index of the server -> group.
+    pub(super) groups: BTreeMap<usize, String>,
+    /// Servers in `groups` whose name other pools have too, so that they may not belong to the group.
+    pub(super) shared: BTreeSet<usize>,
+    /// Servers in `groups` that only their name leads to it: neither `[groups]` nor a pool of the cluster does.
+    only_named: BTreeSet<usize>,
+    /// Servers in `shared` whose name `[groups]` has, without the pool.
+    pub(super) mapped: BTreeSet<usize>,
+    /// Servers in `shared` that keep their address until the members of the group are known.
+    pub(super) undecided: BTreeSet<usize>,
+    /// The replicas that may serve reads, where the cluster decides that.
+    pub(super) readable: BTreeMap<usize, BTreeSet<Address>>,
+    /// Servers of pools for reads: replicas in place of primaries.
+    pub(super) reads: BTreeMap<usize, WithoutReplica>,
+    pub(super) unfollowed: Vec<Unfollowed>,
+}
+
+/// The servers in the proxy's present file, by pool and name.
+#[derive(Debug, Default)]
+pub(super) struct PresentServers<'t>(BTreeMap<(&'t str, Option<&'t str>), &'t Server>);
+
+impl<'t> PresentServers<'t> {
+    pub(super) fn new(present: Option<&'t Template>) -> Self {
+        let servers = present.into_iter().flat_map(Template::servers);
+        Self(servers.map(|server| (key(server), server)).collect())
+    }
+
+    /// The server with the pool and name of `server`.
+    pub(super) fn get(&self, server: &Server) -> Option<&'t Server> {
+        self.0.get(&key(server)).copied()
+    }
+}
+
+fn key(server: &Server) -> (&str, Option<&str>) {
+    (&server.pool, server.name.as_deref())
+}
+
+/// The planned content of the file, and how it differs from the present one.
+#[derive(Debug)]
+pub(super) struct OutputPlan {
+    pub(super) text: String,
+    pub(super) moves: Vec<Move>,
+    /// Whether a server that follows a group has other addresses in the present file.
+    pub(super) differs: bool,
+    /// Servers that keep their address, because the proxy cannot use the address of their group.
+    pub(super) stuck: Vec<Unfollowed>,
+}
+
+/// `pool/server`, or `pool/address` for a server without a name.
+pub(super) fn full_name(server: &Server) -> String {
+    format!("{}/{}", server.pool, server.name.as_deref().unwrap_or(&server.address))
+}
+
+impl ServerGroups {
+    /// Finds the group of each server: from the operator's mapping (`pool/server` before `server`), or else by its
+    /// name. For BDRP, the group is called `pool-server`.
+    pub(super) fn by_name(template: &Template, kind: ProxyKind, names: &BTreeMap<String, String>) -> Self {
+        let mut found = Self::default();
+        if kind == ProxyKind::Netease {
+            return found;
+        }
+        let mut unused: BTreeSet<&String> = names.keys().collect();
+        let mut pools: BTreeMap<Option<&str>, BTreeSet<&str>> = BTreeMap::new();
+        for server in template.servers() {
+            pools.entry(server.name.as_deref()).or_default().insert(&server.pool);
+        }
+        for (index, server) in template.servers().iter().enumerate() {
+            let full = full_name(server);
+            let name = server.name.clone().unwrap_or_default();
+            let mapped = [&full, &name].into_iter().find(|key| names.contains_key(*key));
+            unused.retain(|key| Some(*key) != mapped && **key != name);
+            // Only names with the pool are unique: `pool/server` in the mapping, and the groups of BDRP.
+            let is_mapped = mapped.is_some();
+            let without_pool = mapped.map_or(kind == ProxyKind::Nutcracker, |key| *key != full);
+            let group = match (mapped, kind) {
+                (Some(key), _) => names[key].clone(),
+                (None, ProxyKind::Nutcracker | ProxyKind::Netease) => name,
+                (None, ProxyKind::Bdrp) => format!("{}-{name}", server.pool),
+            };
+            let reason = match (server.fixed_reason(), GroupName::new(&group)) {
+                (Some(why), _) => why,
+                (None, Err(error)) => format!("'{group}' is not a valid group name: {error}"),
+                (None, Ok(_)) => {
+                    if without_pool && pools[&server.name.as_deref()].len() > 1 {
+                        found.shared.insert(index);
+                        found.mapped.extend(is_mapped.then_some(index));
+                    }
+                    found.only_named.extend((!is_mapped).then_some(index));
+                    found.groups.insert(index, group);
+                    continue;
+                }
+            };
+            found.unfollowed.push(Unfollowed { server: full, reason });
+        }
+        let unknown = unused.into_iter().map(|key| Unfollowed {
+            server: key.clone(),
+            reason: "[groups] names it, but the file has no such server".to_owned(),
+        });
+        found.unfollowed.extend(unknown);
+        found
+    }
+
+    /// The servers that only their name leads to a group, with its name.
+    pub(super) fn named(&self) -> impl Iterator<Item = (usize, &str)> {
+        let groups = self.groups.iter().filter(|(index, _)| self.only_named.contains(index));
+        groups.map(|(index, group)| (*index, group.as_str()))
+    }
+
+    /// Whether a server follows its group because `[groups]` says so, although its address is none of the group's: several pools
+    /// have the same server, or its address is a placeholder. At another address there may be another Redis, whose pool has a
+    /// server of the same name by chance.
+    pub(super) fn is_said_to_follow(&self, index: usize, template: &Template) -> bool {
+        let server = &template.servers()[index];
+        let is_same = |other: &usize| *other != index && template.servers()[*other].address == server.address;
+        let mut others = self
+            .mapped
+            .iter()
+            .filter(|other| self.groups.get(other) == self.groups.get(&index));
+        self.mapped.contains(&index) && (is_placeholder(server) || others.any(is_same))
+    }
+
+    /// The same with replicas for pools that are for reads.
+    #[must_use]
+    pub(super) fn with_reads(mut self, pools: &PoolNames, template: &Template) -> Self {
+        let servers = template.servers().iter().enumerate();
+        let reads = servers.filter_map(|(index, server)| Some((index, *pools.reads.get(&server.pool)?)));
+        self.reads = reads.collect();
+        self
+    }
+
+    /// The same without the servers of pools whose replicas an operator chooses: these follow no group, and keep their addresses.
+    #[must_use]
+    pub(super) fn without(mut self, for_reads: &BTreeSet<String>, template: &Template) -> Self {
+        let follows = |index: &usize| !for_reads.contains(&template.servers()[*index].pool);
+        self.groups.retain(|index, _| follows(index));
+        self.shared.retain(follows);
+        self.mapped.retain(follows);
+        self.only_named.retain(follows);
+        self
+    }
+}
+
+/// Whether no Redis can be at the address of a server: it is written only because the proxy's file needs one.
+fn is_placeholder(server: &Server) -> bool {
+    const SYSTEM_PORTS: u16 = 1_024;
+    server.primary().is_some_and(|address| {
+        let is_example = matches!(address.ip, IpAddr::V4(ip) if ip.is_documentation());
+        address.ip.is_unspecified() || is_example || address.port < SYSTEM_PORTS
+    })
+}
+
+/// Plans the file. A server whose group is not in the table keeps its address of `present`, the proxy's present file.
+pub(super) fn plan(
+    template: &Template,
+    kind: ProxyKind,
+    groups: &ServerGroups,
+    present: Option<&Template>,
+    table: &Table,
+) -> Result<OutputPlan, String> {
+    let present = PresentServers::new(present);
+    let mut placements = BTreeMap::new();
+    let mut stuck = Vec::new();
+    for (index, group) in &groups.groups {
+        let server = &template.servers()[*index];
+        let new = match (groups.undecided.contains(index), groups.reads.get(index)) {
+            (true, _) => Ok(None),
+            (false, Some(without_replica)) => {
+                let present = present.get(server).and_then(Server::primary);
+                Ok(read_placement(
+                    *without_replica,
+                    table.routes.get(group),
+                    groups.readable.get(index),
+                    present,
+                ))
+            }
+            (false, None) => group_placement(kind, group, table, groups.readable.get(index)),
+        };
+        let new = new.map_err(|reason| {
+            let server = full_name(server);
+            stuck.push(Unfollowed { server, reason });
+        });
+        let old = || present.get(server).and_then(|server| present_placement(kind, server));
+        if let Some(placement) = new.ok().flatten().or_else(old) {
+            placements.insert(*index, placement);
+        }
+    }
+    let text = render(template, &mut placements, &mut stuck)?;
+    let mut moves = Vec::new();
+    let mut differs = false;
+    for (index, placement) in &placements {
+        let server = &template.servers()[*index];
+        let old = present.get(server);
+        differs |= old.is_none_or(|old| !is_placed(old, placement));
+        let before = old.unwrap_or(server);
+        let group = &groups.groups[index];
+        if let Some(route) = table.routes.get(group)
+            && before.primary() != Some(placement.primary)
+        {
+            moves.push(Move {
+                group: group.clone(),
+                server: Some(full_name(server)),
+                from: Some(before.address.clone()),
+                to: placement.primary.to_string(),
+                version: route.version,
+            });
+        }
+    }
+    Ok(OutputPlan {
+        text,
+        moves,
+        differs,
+        stuck,
+    })
+}
+
+/// A replica that serves the reads of a server. It stays while it may.
+fn read_placement(
+    without_replica: WithoutReplica,
+    route: Option<&Route>,
+    readable: Option<&BTreeSet<Address>>,
+    present: Option<Address>,
+) -> Option<Placement> {
+    /// No connection is ever tried to this address.
+    const NOWHERE: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+    let route = route?;
+    let replicas = readable.unwrap_or(&route.replicas);
+    let is_replica = |address: &Address| *address != route.primary && replicas.contains(address);
+    let stays = present.filter(is_replica);
+    let replica = stays.or_else(|| replicas.iter().copied().find(is_replica));
+    let primary = replica.unwrap_or(match without_replica {
+        WithoutReplica::Primary => route.primary,
+        WithoutReplica::Unreachable => Address {
+            ip: NOWHERE,
+            port: route.primary.port,
+        },
+    });
+    Some(Placement {
+        primary,
+        replicas: None,
+    })
+}
+
+/// The addresses of a group in the table; an error if the proxy cannot use them.
+fn group_placement(
+    kind: ProxyKind,
+    group: &str,
+    table: &Table,
+    readable: Option<&BTreeSet<Address>>,
+) -> Result<Option<Placement>, String> {
+    let Some(route) = table.routes.get(group) else {
+        return Ok(None);
+    };
+    let replicas = match kind {
+        ProxyKind::Nutcracker | ProxyKind::Netease => None,
+        ProxyKind::Bdrp if route.primary.ip.is_ipv6() => {
+            return Err(format!("BDRP crashes on IPv6, and the primary is {}", route.primary));
+        }
+        ProxyKind::Bdrp => {
+            let usable = |replica: &&Address| replica.ip.is_ipv4() && **replica != route.primary;
+            let replicas = readable.unwrap_or(&route.replicas);
+            Some(replicas.iter().filter(usable).copied().collect())
+        }
+    };
+    Ok(Some(Placement {
+        primary: route.primary,
+        replicas,
+    }))
+}
+
+/// The addresses of a server in the present file; `None` if its primary has a host name.
+fn present_placement(kind: ProxyKind, server: &Server) -> Option<Placement> {
+    let addresses = server.replica_addresses();
+    let complete = kind == ProxyKind::Bdrp && addresses.len() == server.replicas.len();
+    Some(Placement {
+        primary: server.primary()?,
+        replicas: complete.then_some(addresses),
+    })
+}
+
+/// Writes the placements into the text. A placement that the proxy's file cannot hold is left out and added to `stuck`, so
+/// that it does not block the others.
+fn render(
+    template: &Template,
+    placements: &mut BTreeMap<usize, Placement>,
+    stuck: &mut Vec<Unfollowed>,
+) -> Result<String, String> {
+    if let Ok(text) = template.render(placements) {
+        return Ok(text);
+    }
+    placements.retain(|index, placement| {
+        let alone = BTreeMap::from([(*index, placement.clone())]);
+        let fault = template.render(&alone).err();
+        if let Some(fault) = &fault {
+            stuck.push(Unfollowed {
+                server: full_name(&template.servers()[*index]),
+                reason: fault.to_string(),
+            });
+        }
+        fault.is_none()
+    });
+    template.render(placements).map_err(|error| error.to_string())
+}
+
+/// Whether a server in the present file already has the planned addresses. BDRP lists a primary without replicas as its own
+/// replica, which counts as no replicas.
+fn is_placed(server: &Server, wanted: &Placement) -> bool {
+    let replicas = wanted.replicas.as_ref().is_none_or(|wanted_replicas| {
+        let all_are_addresses = server.replica_addresses().len() == server.replicas.len();
+        let mut now: BTreeSet<Address> = server.replica_addresses().into_iter().collect();
+        if wanted_replicas.is_empty() {
+            now.remove(&wanted.primary);
+        }
+        all_are_addresses && now == wanted_replicas.iter().copied().collect()
+    });
+    replicas && server.primary() == Some(wanted.primary)
+}

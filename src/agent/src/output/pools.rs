@@ -1,0 +1,447 @@
+//! Decides which topology each pool of the proxy's file is made from.
+//!
+//! A pool begins to follow the cluster's if no key goes to another Redis by that, or if the operator allows it. After that
+//! it takes over each newer topology: at once if the file stays the same, otherwise when the cluster permits a restart. The
+//! topologies in use are saved, so that no agent and no node that is behind leads the proxy back to an older one.
+//! What does not live here: how a pool's text is changed (`proxy_file`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use cfgserver_model::pools::TopologyServer;
+use cfgserver_model::ring::moved;
+use cfgserver_model::{Address, Revision};
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use super::hosts::{Place, ResolvedHosts};
+use super::status::PoolStatus;
+use crate::proxy_file::{Shape, ShapeServer, Template, is_same_ring};
+use crate::state::SavedFile;
+use crate::{NeededGroups, PoolDocument, PoolNames, ProxyKind, Table};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedPools {
+    /// Pool of the file -> the topology that the file is made from.
+    pools: BTreeMap<String, PoolDocument>,
+    /// The proxy was not restarted with a planned change yet.
+    restart_pending: bool,
+}
+
+/// The pools of the proxy's file that follow pools of the cluster.
+#[derive(Debug)]
+pub(super) struct FollowedPools {
+    kind: ProxyKind,
+    pub(super) names: PoolNames,
+    pub(super) hosts: ResolvedHosts,
+    file: SavedFile,
+    saved: SavedPools,
+    /// The rings of pools that do not follow yet, where the proxy's file has another one than the template. They stay until
+    /// then: an agent that has lost its state must not move keys back.
+    held: BTreeMap<String, Shape>,
+    /// A former agent ended before it had restarted the proxy for a planned change. Its permission is over.
+    pub(super) permission_is_over: bool,
+    /// Groups whose members must be known before a pool can begin to follow.
+    compared: BTreeSet<String>,
+    /// A pool cannot begin to follow before lookups have ended.
+    pub(super) lacks_lookups: bool,
+    /// Pool of the file -> the version that the proxy runs, and the id of its ring.
+    running: BTreeMap<String, (Revision, String)>,
+    status: BTreeMap<String, PoolStatus>,
+}
+
+/// Why a pool does not take over the newest topology yet.
+pub(super) enum Hold {
+    /// A planned change waits for the permission of the cluster.
+    Waits,
+    /// The members of its groups, or the address of a server, are not known yet.
+    Compares,
+    Fault(String),
+}
+
+impl FollowedPools {
+    pub(super) fn open(kind: ProxyKind, names: &PoolNames, state_dir: &Path) -> Self {
+        let file = SavedFile::new(state_dir, "pools.json");
+        let saved: SavedPools = file.load().unwrap_or_default();
+        Self {
+            kind,
+            names: names.clone(),
+            hosts: ResolvedHosts::default(),
+            file,
+            permission_is_over: saved.restart_pending,
+            saved,
+            held: BTreeMap::new(),
+            compared: BTreeSet::new(),
+            lacks_lookups: false,
+            running: BTreeMap::new(),
+            status: BTreeMap::new(),
+        }
+    }
+
+    /// Adds what must be looked up for the pools of this file.
+    pub(super) fn add_needed(&self, source: &Template, needed: &mut NeededGroups) {
+        let pools = source.pools().filter_map(|pool| self.names.followed_by(pool));
+        needed.pools.extend(pools.map(str::to_owned));
+        needed
+            .groups
+            .extend(self.saved.pools.values().flat_map(PoolDocument::groups));
+        needed.groups.extend(self.compared.iter().cloned());
+        needed.members.extend(self.compared.iter().cloned());
+    }
+
+    /// Takes over newer topologies as far as that is possible now; returns whether there were any. `present`: the file that the
+    /// proxy runs with. Nothing is saved before [`FollowedPools::save`].
+    pub(super) fn update(
+        &mut self,
+        source: &Template,
+        present: Option<&Template>,
+        table: &Table,
+        permitted: bool,
+    ) -> bool {
+        let before = (self.saved.clone(), std::mem::take(&mut self.held));
+        let present_file = present.unwrap_or(source);
+        self.compared.clear();
+        self.lacks_lookups = false;
+        let mut status = BTreeMap::new();
+        for pool in source.pools() {
+            let Some(name) = self.names.followed_by(pool) else {
+                continue;
+            };
+            let name = name.to_owned();
+            let newest = table.pools.get(&name).map(AsRef::as_ref);
+            let hold = newest.and_then(|newest| {
+                self.take_over(pool, newest, source, present_file, table, permitted)
+                    .err()
+            });
+            self.lacks_lookups |= matches!(hold, Some(Hold::Compares));
+            if let (Some(_), Some(newest), Some(known)) = (&hold, newest, self.saved.pools.get_mut(pool)) {
+                known.take_clients(newest);
+            }
+            let known = self.saved.pools.get(pool);
+            if newest.is_none() && known.is_none() {
+                continue;
+            }
+            if let (true, Ok(shape), Ok(other)) = (known.is_none(), present_file.shape(pool), source.shape(pool))
+                && !is_same_ring(&shape, &other)
+            {
+                self.held.insert(pool.to_owned(), shape);
+            }
+            let newest = newest.or(known).map_or(0, |document| document.version);
+            let mut entry = PoolStatus {
+                follows: name,
+                newest,
+                waits: matches!(hold, Some(Hold::Waits)),
+                ..PoolStatus::default()
+            };
+            if let Some(Hold::Fault(fault)) = hold {
+                entry.fault = Some(fault);
+                if self.status.get(pool).is_none_or(|known| known.fault != entry.fault) {
+                    warn!(target: "cfgserver::agent", pool, fault = entry.fault, "the pool does not follow the cluster's");
+                }
+            }
+            status.insert(pool.to_owned(), entry);
+        }
+        // A pool that left the file, or that the operator has switched off.
+        let names = &self.names;
+        let is_followed = |pool: &str| source.pools().any(|other| other == pool) && names.followed_by(pool).is_some();
+        self.saved.pools.retain(|pool, _| is_followed(pool));
+        self.status = status;
+        (&self.saved, &self.held) != (&before.0, &before.1)
+    }
+
+    /// Saves what was taken over. Must come before the file that is made from it: an agent that is killed in between would go
+    /// back to the former topology otherwise.
+    pub(super) fn save(&self) {
+        self.file.save(&self.saved);
+    }
+
+    fn take_over(
+        &mut self,
+        pool: &str,
+        newest: &PoolDocument,
+        source: &Template,
+        present: &Template,
+        table: &Table,
+        permitted: bool,
+    ) -> Result<(), Hold> {
+        let has_pool = present.pools().any(|other| other == pool);
+        let file = if has_pool { present } else { source };
+        let known = self.saved.pools.get(pool);
+        let followed = known.filter(|known| (&known.cluster, &known.pool) == (&newest.cluster, &newest.pool));
+        let fault = |error: &dyn std::fmt::Display| Hold::Fault(error.to_string());
+        let is_same_file = match followed {
+            Some(known) if !newest.is_newer(known) => return Ok(()),
+            Some(known) => self.makes_same_file(known, newest),
+            None => {
+                self.compared.extend(newest.groups());
+                let shape = file.shape(pool).map_err(|error| fault(&error))?;
+                let places = self.places(file, pool);
+                match check_key_moves(self.kind, (pool, &shape, &places), newest, table) {
+                    Err(Hold::Fault(_)) if self.names.may_move_keys.contains(pool) => {}
+                    checked => checked?,
+                }
+                known.is_none() && !self.has_reads(newest)
+            }
+        };
+        self.check_parts(newest).map_err(Hold::Fault)?;
+        // A topology that cannot be written must not block the changes of addresses.
+        let shapes = BTreeMap::from([(pool.to_owned(), newest.shape())]);
+        source.reshaped(&shapes).map_err(|error| fault(&error))?;
+        let stays = || {
+            file.reshaped(&shapes)
+                .is_ok_and(|reshaped| reshaped.text() == file.text())
+        };
+        let is_same_file = is_same_file && (followed.is_some() || stays());
+        self.check_netease(newest).map_err(Hold::Fault)?;
+        if !is_same_file {
+            if !permitted {
+                return Err(Hold::Waits);
+            }
+            self.saved.restart_pending = true;
+        }
+        if followed.is_none() || !is_same_file {
+            info!(target: "cfgserver::agent", pool, follows = newest.pool, version = newest.version, "pool changes");
+        }
+        let former = self.saved.pools.insert(pool.to_owned(), newest.clone());
+        let region = |document: &PoolDocument| document.reads.as_ref().map(|reads| reads.region.clone());
+        if former.as_ref().and_then(region) != region(newest)
+            && let Some(remark) = self.reads_remark(pool)
+        {
+            info!(target: "cfgserver::agent", pool, "{remark}");
+        }
+        Ok(())
+    }
+
+    /// Name in the ring -> where the server is, for the servers of a pool.
+    fn places(&self, file: &Template, pool: &str) -> BTreeMap<String, Place> {
+        let servers = file.servers().iter().filter(|server| server.pool == pool);
+        servers
+            .map(|server| (server.ring_name(), self.hosts.place(server)))
+            .collect()
+    }
+
+    /// Whether two topologies lead to one file, apart from the addresses of primaries.
+    fn makes_same_file(&self, one: &PoolDocument, other: &PoolDocument) -> bool {
+        let groups = |document: &PoolDocument| -> BTreeMap<_, _> {
+            let servers = document.servers.iter();
+            servers
+                .map(|server| (server.name.clone(), server.group.clone()))
+                .collect()
+        };
+        let reads = |document: &PoolDocument| document.reads.as_ref().map(|reads| reads.replicas.clone());
+        is_same_ring(&one.shape(), &other.shape())
+            && groups(one) == groups(other)
+            && (self.kind != ProxyKind::Bdrp || reads(one) == reads(other))
+    }
+
+    fn has_reads(&self, document: &PoolDocument) -> bool {
+        self.kind == ProxyKind::Bdrp && document.reads.is_some()
+    }
+
+    /// NetEase's proxy places keys by the names of groups, which all have the same weight.
+    fn check_netease(&self, document: &PoolDocument) -> Result<(), String> {
+        let mut servers = document.servers.iter();
+        let odd = servers.find(|server| server.weight != 1 || server.name.as_str() != server.group.as_str());
+        match odd.filter(|_| self.kind == ProxyKind::Netease) {
+            None => Ok(()),
+            Some(server) => Err(format!(
+                "NetEase's proxy places keys by the names of groups, all with weight 1, but server {} has group {} and weight {}",
+                server.name, server.group, server.weight
+            )),
+        }
+    }
+
+    /// Only twemproxy can have a second pool for the keys of one server.
+    fn check_parts(&self, document: &PoolDocument) -> Result<(), String> {
+        let part = document.servers.iter().find(|server| server.part_of.is_some());
+        match part.filter(|_| self.kind != ProxyKind::Nutcracker) {
+            None => Ok(()),
+            Some(part) => Err(format!(
+                "server {} shares the keys of another one (part-of), which only twemproxy can do",
+                part.name
+            )),
+        }
+    }
+
+    /// The ring of each pool whose ring is not that of the template.
+    pub(super) fn shapes(&self) -> BTreeMap<String, Shape> {
+        let followed = self.saved.pools.iter();
+        let followed = followed.map(|(pool, document)| (pool.clone(), document.shape()));
+        followed.chain(self.held.clone()).collect()
+    }
+
+    /// The topology of every pool of a file, also of those that have yet to follow; an error names the first one that the cluster does not have.
+    pub(super) fn all<'a>(&'a self, source: &Template, table: &'a Table) -> Result<Vec<&'a PoolDocument>, String> {
+        let document = |pool: &str| {
+            let newest = || table.pools.get(self.names.followed_by(pool)?).map(AsRef::as_ref);
+            let known = self.saved.pools.get(pool).or_else(newest);
+            known.ok_or_else(|| format!("pool {pool} does not follow the cluster's"))
+        };
+        source.pools().map(document).collect()
+    }
+
+    /// What decides about the file besides the template and addresses.
+    pub(super) fn fingerprint(&self) -> String {
+        let ring = |(pool, Shape { rules, servers }): (String, Shape)| {
+            let servers: Vec<_> = servers
+                .into_iter()
+                .map(|server| (server.name, server.weight, server.part_of))
+                .collect();
+            format!("{pool} {rules:?} {servers:?}")
+        };
+        self.shapes().into_iter().map(ring).collect()
+    }
+
+    /// `pool/server` -> group, for all servers of pools that follow.
+    pub(super) fn groups(&self) -> BTreeMap<String, String> {
+        let servers = self.saved.pools.iter().flat_map(|(pool, document)| {
+            let servers = document.servers.iter();
+            servers.map(move |server| (format!("{pool}/{}", server.name), server.group.to_string()))
+        });
+        servers.collect()
+    }
+
+    /// The replicas that may serve reads of a server; `None` if the cluster does not say.
+    pub(super) fn readable(&self, pool: &str, server: &str) -> Option<&BTreeSet<Address>> {
+        self.saved.pools.get(pool)?.reads.as_ref()?.replicas.get(server)
+    }
+
+    /// From which region the proxy reads; `None` if the fleet has no regions, or the proxy reads from no replicas.
+    pub(super) fn reads_remark(&self, pool: &str) -> Option<String> {
+        let reads = self.saved.pools.get(pool)?.reads.as_ref()?;
+        let region = reads.region.as_ref().filter(|_| self.kind == ProxyKind::Bdrp)?;
+        Some(match region.as_str() {
+            "" => "reads go to all regions, because that of this host is unknown: set region in agent.toml".to_owned(),
+            region => format!("reads go to replicas in region {region}, or to others where it has none"),
+        })
+    }
+
+    /// The proxy runs with the present file.
+    pub(super) fn runs(&mut self) {
+        self.permission_is_over = false;
+        if std::mem::take(&mut self.saved.restart_pending) {
+            self.save();
+        }
+        let pools = self.saved.pools.iter();
+        let runs = |document: &PoolDocument| (document.version, document.ring_id());
+        self.running = pools.map(|(pool, document)| (pool.clone(), runs(document))).collect();
+    }
+
+    /// Whether a planned change waits for the permission of the cluster.
+    pub(super) fn waits(&self) -> bool {
+        self.permission_is_over || self.status.values().any(|pool| pool.waits)
+    }
+
+    /// Pool of the cluster -> the version that the proxy runs, and the id of its ring.
+    pub(super) fn versions(&self) -> BTreeMap<String, (Revision, String)> {
+        let mut versions = BTreeMap::new();
+        for (pool, runs) in &self.running {
+            if let Some(document) = self.saved.pools.get(pool) {
+                let lowest = versions
+                    .entry(document.own_pool().to_owned())
+                    .or_insert_with(|| runs.clone());
+                if runs.0 < lowest.0 {
+                    lowest.clone_from(runs);
+                }
+            }
+        }
+        versions
+    }
+
+    /// Numbers by pools of the file -> the same by the pools of the cluster that the proxy runs.
+    pub(super) fn of_cluster(&self, numbers: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+        let mut sums: BTreeMap<String, u64> = BTreeMap::new();
+        for pool in self.running.keys() {
+            if let (Some(document), Some(number)) = (self.saved.pools.get(pool), numbers.get(pool)) {
+                *sums.entry(document.own_pool().to_owned()).or_default() += number;
+            }
+        }
+        sums
+    }
+
+    /// The topologies that the proxy's file is made from.
+    pub(super) fn documents(&self) -> impl Iterator<Item = &PoolDocument> {
+        self.saved.pools.values()
+    }
+
+    pub(super) fn status(&self) -> BTreeMap<String, PoolStatus> {
+        let mut status = self.status.clone();
+        for (pool, entry) in &mut status {
+            entry.runs = self.running.get(pool).map(|(version, _)| *version);
+        }
+        status
+    }
+}
+
+/// Has a pool of the file wait that would move keys, or where that is not known. Compares by what each server is, not by its name: a
+/// key stays if both rings lead it to members of one group. `places`: where the servers of the present ring are, by name.
+pub(super) fn check_key_moves(
+    kind: ProxyKind,
+    (pool, present, places): (&str, &Shape, &BTreeMap<String, Place>),
+    document: &PoolDocument,
+    table: &Table,
+) -> Result<(), Hold> {
+    if present.servers.is_empty() {
+        return Ok(());
+    }
+    let is_listed = |server: &TopologyServer| table.members.contains_key(server.group.as_str());
+    if kind != ProxyKind::Netease && !document.servers.iter().all(is_listed) {
+        return Err(Hold::Compares);
+    }
+    let leads_to = |server: &ShapeServer, other: &TopologyServer| match kind {
+        ProxyKind::Netease => server.name == other.group.as_str(),
+        ProxyKind::Nutcracker | ProxyKind::Bdrp => {
+            match (places.get(&server.name), table.members.get(other.group.as_str())) {
+                (Some(Place::At(addresses)), Some(members)) => {
+                    addresses.iter().any(|address| members.contains(address))
+                }
+                _ => false,
+            }
+        }
+    };
+    for server in &present.servers {
+        match places.get(&server.name) {
+            Some(Place::Unresolved(host)) => {
+                let name = &server.name;
+                let fault = format!("the host name {host} of server {name} cannot be resolved");
+                return Err(Hold::Fault(fault));
+            }
+            Some(Place::LookedUp) => return Err(Hold::Compares),
+            _ => {}
+        }
+    }
+    let wanted = document.shape();
+    let share = moved(&present.ring(), &wanted.ring(), |one, other| {
+        leads_to(&present.servers[one], &document.servers[other])
+    });
+    let mut reasons = Vec::new();
+    if present.rules != wanted.rules {
+        reasons.push("the hash, distribution or hash tag differs".to_owned());
+    }
+    let stranger = present
+        .servers
+        .iter()
+        .find(|server| !document.servers.iter().any(|other| leads_to(server, other)));
+    if let Some(server) = stranger {
+        let address = match places.get(&server.name) {
+            Some(Place::At(addresses)) => addresses.first().map(|address| format!(" ({address})")),
+            _ => None,
+        };
+        let address = address.unwrap_or_default();
+        reasons.push(format!("server {}{address} is in none of its groups", server.name));
+    }
+    if share.is_none() && present.rules.hash_tag == wanted.rules.hash_tag {
+        return Ok(());
+    }
+    if reasons.is_empty() {
+        reasons.push("its servers have other names, weights or groups".to_owned());
+    }
+    let share = match share.is_none() {
+        true => "the keys with a hash tag".to_owned(),
+        false => format!("{share} of its keys"),
+    };
+    Err(Hold::Fault(format!(
+        "{share} would go to another Redis: {} (allow-key-moves = [\"{pool}\"] in [pools] accepts that)",
+        reasons.join(", and ")
+    )))
+}

@@ -1,0 +1,496 @@
+//! Keeps the proxy's file up to date, and restarts the proxy with each new file.
+//!
+//! A new file is installed only after the check command has accepted it. Before it is installed, the agent saves on
+//! disk that the proxy must be restarted: an agent that is killed in between would leave the proxy on the old addresses
+//! otherwise. What does not live here: the content of the file (`plan`).
+
+mod named;
+mod restart;
+mod template;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_client::pending_file::{self, PendingFile, Signature};
+use cfgserver_io::clock::Clock;
+use cfgserver_model::ring::CharSign;
+use named::NamedServers;
+pub(super) use named::names_fault;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use super::command::{Commands, Job, expand};
+use super::found::{FoundGroups, to_find};
+use super::hosts::HostNames;
+use super::liveness::Liveness;
+use super::members::Members;
+use super::plan::{OutputPlan, PresentServers, ServerGroups, full_name, plan};
+use super::pools::FollowedPools;
+use super::requests::Requests;
+use super::service::Service;
+use super::status::{Outcome, OutputStatus};
+use super::supervisor::{ChildParts, Supervisor};
+use crate::config::{Config, Process, Proxy, digest};
+use crate::follow::{ProxyReport, ProxyState};
+use crate::proxy_file::{ProxyKind, Template, sockets_with_mode};
+use crate::state::SavedFile;
+use crate::{NeededGroups, Table};
+
+/// Time limit of the check command, which reads one file.
+const CHECK_LIMIT: Duration = Duration::from_secs(5);
+/// An edit of the template counts as complete when the file has not changed for this long.
+const EDIT_QUIET: Duration = Duration::from_millis(250);
+/// Checks for the end of an edit before it is left for the next call.
+const EDIT_CHECKS_MAX: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct RunningConfig {
+    /// Digest of the configuration that the proxy was started with; `None`: unknown.
+    #[serde(rename = "started_with")]
+    digest: Option<String>,
+    /// The file has changed, and the proxy must be restarted.
+    #[serde(rename = "restart_owed")]
+    restart_pending: bool,
+}
+
+/// The proxy's file and its process.
+pub(super) struct ProxyFile {
+    proxy: Proxy,
+    /// The operator's mapping from servers to groups.
+    names: BTreeMap<String, String>,
+    /// The operator's template.
+    source: Template,
+    /// The same, with the cluster's servers in the pools that follow.
+    template: Template,
+    pub(super) pools: FollowedPools,
+    hosts: HostNames,
+    /// Servers that follow by their names; `None`: none may.
+    named: Option<NamedServers>,
+    /// The cluster permits a restart for a planned change.
+    pub(super) permitted: bool,
+    template_signature: Signature,
+    /// `template` is the proxy's last file, because the real template cannot be read.
+    is_fallback: bool,
+    /// Why the present content of the template's file cannot be used.
+    template_fault: Option<String>,
+    /// The template has a pool with `auto_eject_hosts`. Every report says so, and the file can be large.
+    ejects: bool,
+    /// An edit was read while the file was written. [`ProxyFile::template_changed`] has not returned it yet.
+    unreported_edit: bool,
+    /// The groups of the servers by their names alone.
+    by_name: ServerGroups,
+    /// The groups of the servers, shared names resolved.
+    groups: ServerGroups,
+    members: Members,
+    found: FoundGroups,
+    /// Pools that may be for reads, and were logged.
+    pools_of_replicas: BTreeSet<String>,
+    running_file: SavedFile,
+    running: Option<RunningConfig>,
+    /// Runs the proxy; `None` if a service manager does.
+    supervisor: Option<Supervisor>,
+    pub(super) service: Service,
+    liveness: Arc<Liveness>,
+    requests: Arc<Requests>,
+    clock: Clock,
+    commands: Commands,
+    status: OutputStatus,
+}
+
+impl ProxyFile {
+    pub(super) fn open(
+        config: &Config,
+        proxy: &Proxy,
+        clock: Clock,
+        commands: &Commands,
+        status_changed: &Arc<Notify>,
+    ) -> anyhow::Result<Self> {
+        let template_signature = pending_file::signature(&proxy.template);
+        let pools = FollowedPools::open(proxy.kind, &config.pools, &config.state_dir);
+        let ((source, template), template_fault) = match template::read(proxy, &proxy.template, &pools) {
+            Ok(templates) => (templates, None),
+            // With its last file, the proxy serves clients until the operator has corrected the template.
+            Err(error) => match template::read(proxy, &proxy.output, &pools) {
+                Ok(last) if proxy.output != proxy.template => {
+                    warn!(target: "cfgserver::agent", %error, "unusable template, using the proxy's last file");
+                    (last, Some(error.to_string()))
+                }
+                _ => return Err(error),
+            },
+        };
+        let ejecting = source.ejecting_pools();
+        let running_file = SavedFile::new(&config.state_dir, "running.json");
+        let supervisor = match &proxy.process {
+            Process::Restart(_) => None,
+            Process::Run(words) => Some(Supervisor::start(
+                ChildParts {
+                    words: expand(words, Some(&proxy.output)),
+                    folder: commands.folder.clone(),
+                    identity_file: SavedFile::new(&config.state_dir, "child.json"),
+                    mark: config
+                        .state_dir
+                        .canonicalize()
+                        .unwrap_or_else(|_| config.state_dir.clone()),
+                    status_changed: status_changed.clone(),
+                    clock,
+                },
+                &commands.tasks,
+            )),
+        };
+        let mut file = Self {
+            proxy: proxy.clone(),
+            names: config.groups.clone(),
+            by_name: ServerGroups::default(),
+            groups: ServerGroups::default(),
+            members: Members::open(&config.state_dir),
+            found: FoundGroups::open(&config.state_dir),
+            pools_of_replicas: BTreeSet::new(),
+            ejects: !ejecting.is_empty(),
+            source,
+            template,
+            pools,
+            hosts: HostNames::start(&commands.tasks),
+            named: proxy
+                .names
+                .as_ref()
+                .map(|names| NamedServers::new(proxy, names, commands, clock, status_changed.clone())),
+            permitted: false,
+            template_signature,
+            is_fallback: template_fault.is_some(),
+            template_fault,
+            unreported_edit: false,
+            running: running_file.load(),
+            running_file,
+            supervisor,
+            service: Service::new(&proxy.process, commands, clock),
+            liveness: Liveness::start(&commands.tasks, status_changed.clone()),
+            requests: Requests::start(proxy.stats.as_ref(), clock, &commands.tasks),
+            clock,
+            commands: commands.clone(),
+            status: OutputStatus {
+                template: Some(proxy.template.clone()),
+                file: Some(proxy.output.clone()),
+                ..OutputStatus::default()
+            },
+        };
+        file.find_groups();
+        for (line, remark) in ejecting {
+            warn!(target: "cfgserver::agent", line, "{remark}");
+        }
+        Ok(file)
+    }
+
+    pub(super) fn needed(&self) -> NeededGroups {
+        let groups = &self.by_name.groups;
+        let needs_members = |index: &&usize| self.named.is_some() || self.by_name.shared.contains(index);
+        let members = groups.keys().filter(needs_members);
+        let mut needed = NeededGroups {
+            groups: groups.values().cloned().collect(),
+            members: members.map(|index| groups[index].clone()).collect(),
+            pools: BTreeSet::new(),
+            servers: to_find(&self.template, &self.without_found(), &self.members.hosts),
+        };
+        self.pools.add_needed(&self.source, &mut needed);
+        needed
+    }
+
+    /// What the proxy runs; `None` if its file does not say where it listens.
+    pub(super) fn report(&self) -> Option<ProxyReport> {
+        let child = self.supervisor.as_ref().map(Supervisor::status);
+        let state = match child {
+            Some(child) if child.pid.is_none() => ProxyState::Fails,
+            _ if self.service.fault.is_some() => ProxyState::Fails,
+            _ if self.pools.waits() => ProxyState::Waits,
+            _ => ProxyState::Runs,
+        };
+        let listen = self.template.listen()?;
+        Some(ProxyReport {
+            listen: listen.to_owned(),
+            hangs: self.liveness.hangs(listen),
+            named: self.are_all_named(),
+            kind: self.proxy.kind.name(),
+            state,
+            pools: self.pools.versions(),
+            ejects: self.ejects,
+            chars: Some(CharSign::OWN),
+            requests: self.pools.of_cluster(&self.requests.per_second()),
+            rests_until: None,
+        })
+    }
+
+    /// Decides which servers with a shared name follow the group of that name.
+    fn resolve_shared_names(&mut self, table: &Table) {
+        if self.by_name.shared.is_empty() {
+            return;
+        }
+        // An unreadable file is reported when the new one is written.
+        let present = self.present().ok().flatten();
+        let present = PresentServers::new(present.as_ref());
+        self.groups = self.members.resolve(&self.template, &self.by_name, &present, table);
+        self.members.save();
+        self.update_unfollowed();
+        self.name_pools_of_replicas(table);
+    }
+
+    /// Group -> its servers in the file.
+    pub(super) fn servers_of_groups(&self) -> BTreeMap<String, BTreeSet<String>> {
+        let mut servers: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let groups = self.groups.groups.iter();
+        for (index, group) in groups.filter(|(index, _)| !self.groups.undecided.contains(index)) {
+            let name = full_name(&self.template.servers()[*index]);
+            servers.entry(group.clone()).or_default().insert(name);
+        }
+        servers
+    }
+
+    pub(super) fn status(&self) -> OutputStatus {
+        let mut status = self.status.clone();
+        status.child = self.supervisor.as_ref().map(Supervisor::status);
+        status.pools = self.pools.status();
+        self.add_names_status(&mut status);
+        status.service_fault = self.service.fault.clone().or_else(|| self.liveness.fault());
+        let child_fault = status.child.as_ref().filter(|child| child.pid.is_none());
+        let child_fault = child_fault.and_then(|child| child.last_exit.clone());
+        status.fault = status.fault.or(child_fault).or_else(|| self.template_fault.clone());
+        status
+    }
+
+    pub(super) async fn stop(self) {
+        if let Some(supervisor) = self.supervisor {
+            supervisor.stop().await;
+        }
+    }
+
+    /// Applies the first table. A proxy that the agent runs is started even if the new file is refused.
+    pub(super) async fn start(&mut self, table: &Table) -> Outcome {
+        self.check_names().await;
+        let outcome = self.start_proxy(table).await;
+        self.forget_names();
+        outcome
+    }
+
+    async fn start_proxy(&mut self, table: &Table) -> Outcome {
+        let Some(supervisor) = &self.supervisor else {
+            return self.apply(table).await;
+        };
+        supervisor.end_orphans().await;
+        let written = self.write(table).await;
+        let started = match self.proxy.output.exists() {
+            true => self.restart().await,
+            false => Ok(0),
+        };
+        let outcome = written.and_then(|plan| {
+            Ok(Outcome::Applied {
+                moved: plan.moves,
+                proxy_down_ms: started?,
+            })
+        });
+        self.record(outcome)
+    }
+
+    pub(super) async fn apply(&mut self, table: &Table) -> Outcome {
+        let outcome = self.try_apply(table).await;
+        self.record(outcome)
+    }
+
+    fn record(&mut self, outcome: Result<Outcome, String>) -> Outcome {
+        self.status.fault = outcome.as_ref().err().cloned();
+        outcome.unwrap_or_else(|reason| Outcome::Refused { reason })
+    }
+
+    /// Whether the agent runs the proxy, and has not started it yet.
+    fn is_to_be_started(&self) -> bool {
+        let supervisor = self.supervisor.as_ref();
+        supervisor.is_some_and(|supervisor| supervisor.status().started.is_none())
+    }
+
+    async fn try_apply(&mut self, table: &Table) -> Result<Outcome, String> {
+        let plan = self.write(table).await?;
+        let never_started = self.is_to_be_started();
+        if !never_started && !self.running.as_ref().is_some_and(|running| running.restart_pending) {
+            self.pools.runs();
+            return Ok(Outcome::Unchanged);
+        }
+        if !never_started && self.pools.permission_is_over && !self.permitted && plan.moves.is_empty() {
+            return Ok(Outcome::Unchanged);
+        }
+        let proxy_down_ms = self.restart().await?;
+        self.status.restarted = Some(self.clock.wall());
+        self.status.proxy_down_ms = Some(proxy_down_ms);
+        if self.proxy.kind == ProxyKind::Bdrp {
+            self.check_not_overwritten(table)?;
+        }
+        Ok(Outcome::Applied {
+            moved: plan.moves,
+            proxy_down_ms,
+        })
+    }
+
+    /// Installs a new file if the present one differs from the plan. The proxy must be restarted afterwards.
+    async fn write(&mut self, table: &Table) -> Result<OutputPlan, String> {
+        if self.is_in_place() {
+            // The operator edits the same file. An edit that cannot be used must not be overwritten.
+            self.unreported_edit |= self.read_edit().await;
+            if let Some(fault) = self.template_fault.clone() {
+                self.give_last_names(table);
+                return Err(fault);
+            }
+            self.follow_pools(table);
+        }
+        let present = self.present()?;
+        let plan = self.plan(present.as_ref(), table)?;
+        template::update(&mut self.status.stuck, &plan.stuck, "server keeps its address");
+        self.give_names(&plan, table);
+        let digest = self.digest(&plan.text);
+        if self.changes_no_more_than_comments(&digest) {
+            // It has followed, whether the comments can be written or not.
+            self.pools.runs();
+        }
+        let up_to_date = match (&present, self.proxy.kind) {
+            (None, _) => false,
+            (Some(present), ProxyKind::Nutcracker | ProxyKind::Netease) => {
+                let is_same = present.text() == plan.text && !self.has_misnamed_socket(&plan.text);
+                is_same && !self.has_other_names(present, &plan.text)
+            }
+            // BDRP writes its file in its own format. So its addresses are compared, and the template that the proxy was
+            // started with.
+            (Some(_), ProxyKind::Bdrp) => {
+                let same_template = |running: &RunningConfig| running.digest.as_ref() == Some(&digest);
+                !plan.differs && self.running.as_ref().is_none_or(same_template)
+            }
+        };
+        if !up_to_date {
+            self.install(&plan.text, &digest).await?;
+            for moved in &plan.moves {
+                let (server, from) = (moved.server.as_deref(), moved.from.as_deref());
+                info!(target: "cfgserver::agent", server, from, to = moved.to, version = moved.version, "server moved");
+            }
+            return Ok(plan);
+        }
+        match &self.running {
+            // The first start with this state directory: the proxy is assumed to run with its present file.
+            None => self.set_running(Some(digest), false),
+            Some(running) if !running.restart_pending && running.digest.as_ref() != Some(&digest) => {
+                // The operator has edited the file in place.
+                self.check(&self.proxy.output).await?;
+                info!(target: "cfgserver::agent", file = %self.proxy.output.display(), "file edited, restarting the proxy");
+                self.set_running(None, true);
+            }
+            Some(_) => {}
+        }
+        Ok(plan)
+    }
+
+    async fn install(&mut self, text: &str, digest: &str) -> Result<(), String> {
+        let output = self.proxy.output.clone();
+        let bytes = self.template.to_bytes(text, &self.server_names());
+        let bytes = bytes.map_err(|error| error.to_string())?;
+        let failed = |error: io::Error| format!("cannot write {}: {error}", output.display());
+        let pending = PendingFile::write(&output, &bytes, &self.proxy.template).map_err(failed)?;
+        self.check(pending.path()).await?;
+        if self.is_in_place() && pending_file::signature(&self.proxy.template) != self.template_signature {
+            return Err(format!("{} is being edited", output.display()));
+        }
+        if !self.changes_no_more_than_comments(digest) {
+            self.set_running(None, true);
+        }
+        pending.install().map_err(failed)?;
+        info!(target: "cfgserver::agent", file = %output.display(), digest = &digest[..8], "file written");
+        self.status.written = Some(self.clock.wall());
+        if self.is_in_place() {
+            // The new signature is taken over only with unchanged content, so that an edit right after the installation is
+            // noticed.
+            let now = pending_file::signature(&self.proxy.template);
+            if pending_file::read(&self.proxy.template).is_ok_and(|present| present == bytes) {
+                self.template_signature = now;
+            }
+            self.source = Template::read(&bytes, self.proxy.kind).map_err(|error| error.to_string())?;
+            let shaped = self.source.reshaped(&self.pools.shapes());
+            self.template = shaped.map_err(|error| error.to_string())?;
+        }
+        Ok(())
+    }
+
+    async fn check(&self, file: &Path) -> Result<(), String> {
+        if self.proxy.check.is_empty() {
+            return Ok(());
+        }
+        let job = Job {
+            words: &self.proxy.check,
+            file: Some(file),
+            limit: CHECK_LIMIT,
+            ..Job::default()
+        };
+        let checked = self.commands.run(job).await;
+        checked.map(drop).map_err(|reason| {
+            let remarks = self.template.remarks().into_iter().take(1);
+            let remarks: String = remarks
+                .map(|(line, remark)| format!("; line {line}: {remark}"))
+                .collect();
+            format!("the check refused the new file, keeping the old one: {reason}{remarks}")
+        })
+    }
+
+    /// Checks that BDRP has not overwritten the new file. It does so if it followed a failover by itself after the file was
+    /// installed and before it was restarted.
+    fn check_not_overwritten(&mut self, table: &Table) -> Result<(), String> {
+        let present = self.present()?;
+        let plan = self.plan(present.as_ref(), table)?;
+        if plan.differs {
+            return Err("the proxy has overwritten the new file".to_owned());
+        }
+        Ok(())
+    }
+
+    fn plan(&self, present: Option<&Template>, table: &Table) -> Result<OutputPlan, String> {
+        let planned = plan(&self.template, self.proxy.kind, &self.groups, present, table);
+        planned.map_err(|error| format!("{}: {error}", self.proxy.template.display()))
+    }
+
+    /// Reads the proxy's present file; `None` if it is missing or damaged.
+    fn present(&self) -> Result<Option<Template>, String> {
+        match pending_file::read(&self.proxy.output) {
+            Ok(bytes) => Ok(Template::read(&bytes, self.proxy.kind).ok()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("cannot read {}: {error}", self.proxy.output.display())),
+        }
+    }
+
+    /// Whether the proxy has taken the mode of a socket for a part of its path, and another file would not have that mode.
+    fn has_misnamed_socket(&self, text: &str) -> bool {
+        let Ok(present) = pending_file::read(&self.proxy.output) else {
+            return false;
+        };
+        let shown = String::from_utf8_lossy(&present);
+        let is_misnamed = sockets_with_mode(&shown).any(|socket| Path::new(socket).exists());
+        let wanted = self.template.to_bytes(text, &self.server_names());
+        is_misnamed && wanted.is_ok_and(|bytes| bytes != present)
+    }
+
+    /// Digest of the configuration that the proxy runs with: of the whole file, or, for BDRP, which rewrites its file,
+    /// of the template.
+    fn digest(&self, text: &str) -> String {
+        let known = self.running.as_ref().and_then(|running| running.digest.clone());
+        match (self.proxy.kind, known) {
+            (ProxyKind::Nutcracker, _) => self.digest_of_names(text),
+            (ProxyKind::Netease, _) => digest(text),
+            (ProxyKind::Bdrp, Some(known)) if self.is_fallback => known,
+            (ProxyKind::Bdrp, _) => digest(&(self.source.text().to_owned() + &self.pools.fingerprint())),
+        }
+    }
+
+    fn set_running(&mut self, digest: Option<String>, restart_pending: bool) {
+        let running = RunningConfig {
+            digest,
+            restart_pending,
+        };
+        if self.running.as_ref() != Some(&running) {
+            self.running_file.save(&running);
+            self.running = Some(running);
+        }
+    }
+}

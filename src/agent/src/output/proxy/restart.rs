@@ -1,0 +1,73 @@
+//! Restarts the proxy with a new file.
+
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::ProxyFile;
+use crate::config::Process;
+use crate::output::command::Job;
+
+/// Time limit of the restart command. A service manager may wait for the old process to end.
+const RESTART_LIMIT: Duration = Duration::from_secs(60);
+
+impl ProxyFile {
+    /// Restarts the proxy with its present file; returns the downtime in milliseconds.
+    pub(super) async fn restart(&mut self) -> Result<u64, String> {
+        let digest = self.present().ok().flatten().map(|present| self.digest(present.text()));
+        let down_ms = match (&self.supervisor, &self.proxy.process) {
+            (Some(supervisor), _) => {
+                let restarted = supervisor.restart().await;
+                // Also after an error: the supervisor continues to start the proxy with this file.
+                self.set_running(digest, false);
+                restarted
+            }
+            (None, Process::Restart(words)) => {
+                let words = words.clone();
+                self.service.prepare_restart(self.template.listen()).await;
+                let before = self.clock.now();
+                let restarted = self.run_restart(words).await;
+                if restarted.is_ok() {
+                    self.set_running(digest, false);
+                }
+                self.service.restarted(restarted.is_ok(), self.template.listen()).await;
+                restarted.map(|()| self.clock.now().since(before))
+            }
+            (None, Process::Run(_)) => Ok(0),
+        };
+        if down_ms.is_ok() {
+            self.names_are_read();
+            self.pools.runs();
+        }
+        down_ms.map_err(|reason| format!("the new file is installed, but the restart failed: {reason}"))
+    }
+
+    /// Looks whether a proxy that a service manager runs serves clients. Returns whether it must be restarted.
+    pub(super) async fn look_at_service(&mut self) -> bool {
+        let listen = self.template.listen().filter(|_| self.supervisor.is_none());
+        let Some(listen) = listen else { return false };
+        let must_restart = self.service.look(listen).await;
+        if must_restart {
+            self.set_running(None, true);
+        }
+        must_restart
+    }
+
+    /// Runs the restart command in a task of its own, so that an agent that stops does not abort it half-way.
+    async fn run_restart(&self, words: Vec<String>) -> Result<(), String> {
+        let (file, commands) = (self.proxy.output.clone(), self.commands.clone());
+        let (reply, done) = oneshot::channel();
+        self.commands.tasks.spawn("restart", async move {
+            let job = Job {
+                words: &words,
+                file: Some(&file),
+                limit: RESTART_LIMIT,
+                spares_group: true,
+                ..Job::default()
+            };
+            // Without a receiver, the agent is stopping. The next agent then restarts the proxy again.
+            let _ = reply.send(commands.run(job).await.map(drop));
+        });
+        done.await.unwrap_or_else(|_| Err("the agent is stopping".to_owned()))
+    }
+}

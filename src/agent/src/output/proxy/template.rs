@@ -1,0 +1,174 @@
+//! The operator's template, and what is made from it: pools with the cluster's servers, and the group of each server.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use cfgserver_client::pending_file;
+use tracing::{info, warn};
+
+use super::{EDIT_CHECKS_MAX, EDIT_QUIET, ProxyFile};
+use crate::output::hosts::host_names;
+use crate::output::members::{advice, pools_of_replicas};
+use crate::output::plan::ServerGroups;
+use crate::output::pools::FollowedPools;
+use crate::output::{Unfollowed, read_template, reshaped};
+use crate::proxy_file::Template;
+use crate::{PoolDocument, Proxy, Table};
+
+/// Reads a file: as it is, and with the cluster's servers in the pools that follow.
+pub(super) fn read(proxy: &Proxy, path: &Path, pools: &FollowedPools) -> anyhow::Result<(Template, Template)> {
+    let source = read_template(proxy, path)?;
+    let shaped = reshaped(&source, pools, path)?;
+    Ok((source, shaped))
+}
+
+impl ProxyFile {
+    /// Resolves the host names of servers, by which they are recognised as members of groups.
+    pub(crate) async fn resolve_hosts(&mut self) {
+        let names = host_names([&self.source].into_iter().chain(self.present().ok().flatten().as_ref()));
+        let resolved = self.hosts.want(names).await;
+        self.members.hosts.clone_from(&resolved);
+        self.pools.hosts = resolved;
+    }
+
+    /// Takes over newer topologies as far as that is possible now, and decides which group each server follows.
+    pub(crate) fn follow_pools(&mut self, table: &Table) {
+        // An unreadable file is reported when the new one is written.
+        let present = match table.pools.is_empty() {
+            true => None,
+            false => self.present().ok().flatten(),
+        };
+        // A proxy that does not run, or never ran with this file, needs no permission to start.
+        let permitted = self.permitted || self.is_to_be_started() || !self.proxy.output.exists();
+        if self.pools.update(&self.source, present.as_ref(), table, permitted) {
+            self.pools.save();
+            match reshaped(&self.source, &self.pools, &self.proxy.template) {
+                Ok(template) => self.template = template,
+                Err(error) => self.template_fault = Some(error.to_string()),
+            }
+            self.find_groups();
+        }
+        let by_name = self.without_found();
+        if self.found.update(&self.template, &by_name, table, &self.members.hosts) {
+            self.found.save();
+            self.find_groups();
+        }
+        self.resolve_shared_names(table);
+    }
+
+    /// The topology of every pool that the proxy serves.
+    pub(crate) fn pools_of_process<'a>(&'a self, table: &'a Table) -> Result<Vec<&'a PoolDocument>, String> {
+        self.pools.all(&self.source, table)
+    }
+
+    pub(crate) async fn template_changed(&mut self) -> bool {
+        let found_before = std::mem::take(&mut self.unreported_edit);
+        let must_restart = self.look_at_service().await;
+        let must_apply = self.look_at_names().await || must_restart;
+        self.read_edit().await || found_before || must_apply || self.hosts.have_changed()
+    }
+
+    /// Whether the template is the proxy's own file.
+    pub(super) fn is_in_place(&self) -> bool {
+        self.proxy.output == self.proxy.template
+    }
+
+    /// Reads the template again if its file has changed; returns whether that made a difference.
+    pub(super) async fn read_edit(&mut self) -> bool {
+        let mut now = pending_file::signature(&self.proxy.template);
+        if now == self.template_signature {
+            return false;
+        }
+        for check in 0.. {
+            tokio::time::sleep(EDIT_QUIET).await;
+            let before = std::mem::replace(&mut now, pending_file::signature(&self.proxy.template));
+            if before == now {
+                break;
+            }
+            if check == EDIT_CHECKS_MAX {
+                return false;
+            }
+        }
+        self.template_signature = now;
+        let file = self.proxy.template.display();
+        match read(&self.proxy, &self.proxy.template, &self.pools) {
+            Ok((source, template)) => {
+                let corrected = self.template_fault.take().is_some();
+                let changed = source.text() != self.source.text();
+                self.is_fallback = false;
+                if changed || corrected {
+                    info!(target: "cfgserver::agent", %file, "template edited");
+                }
+                if changed {
+                    self.ejects = !source.ejecting_pools().is_empty();
+                    self.source = source;
+                    self.template = template;
+                    self.find_groups();
+                }
+                changed || corrected
+            }
+            Err(error) => {
+                warn!(target: "cfgserver::agent", %error, "unusable edit of the template");
+                self.template_fault = Some(error.to_string());
+                true
+            }
+        }
+    }
+
+    /// The groups that the operator, pools of the cluster and names lead to.
+    pub(super) fn without_found(&self) -> ServerGroups {
+        self.groups_by(&self.given_names())
+    }
+
+    /// What the operator and pools of the cluster say of servers.
+    fn given_names(&self) -> BTreeMap<String, String> {
+        let mut names = self.names.clone();
+        names.extend(self.pools.groups());
+        names
+    }
+
+    fn groups_by(&self, names: &BTreeMap<String, String>) -> ServerGroups {
+        let by_name = ServerGroups::by_name(&self.template, self.proxy.kind, names);
+        by_name
+            .without(&self.pools.names.for_reads, &self.template)
+            .with_reads(&self.pools.names, &self.template)
+    }
+
+    /// Finds the groups of the template's servers. Servers with a shared name stay undecided until the next table.
+    pub(super) fn find_groups(&mut self) {
+        self.by_name = self.groups_by(&self.found.with(&self.given_names()));
+        for (index, server) in self.template.servers().iter().enumerate() {
+            let name = server.name.as_deref().unwrap_or_default();
+            if let Some(replicas) = self.pools.readable(&server.pool, name) {
+                self.by_name.readable.insert(index, replicas.clone());
+            }
+        }
+        self.groups = self.by_name.clone();
+        self.groups.undecided.clone_from(&self.by_name.shared);
+        self.status.unfollowed.clear();
+        self.update_unfollowed();
+    }
+
+    /// Logs pools that have other instances than the rest of the file, before they get the same.
+    pub(super) fn name_pools_of_replicas(&mut self, table: &Table) {
+        let found = pools_of_replicas(&self.template, &self.groups, table, &self.members.hosts);
+        for (pool, _) in found.into_iter().filter(|(_, is_beside_others)| *is_beside_others) {
+            if self.pools_of_replicas.insert(pool.clone()) {
+                warn!(target: "cfgserver::agent", pool, "{}", advice(&pool));
+            }
+        }
+    }
+
+    pub(super) fn update_unfollowed(&mut self) {
+        let now = &self.groups.unfollowed;
+        update(&mut self.status.unfollowed, now, "server follows no group");
+    }
+}
+
+/// Updates a list of servers that keep their address, and logs the new ones.
+pub(super) fn update(known: &mut Vec<Unfollowed>, now: &[Unfollowed], message: &str) {
+    for Unfollowed { server, reason } in now.iter().filter(|server| !known.contains(server)) {
+        warn!(target: "cfgserver::agent", server, reason, "{message}");
+    }
+    *known = now.to_vec();
+}

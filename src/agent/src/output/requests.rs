@@ -1,0 +1,227 @@
+//! How many requests the proxy sends to the servers of each pool, by its statistics port: a JSON document for each connection.
+//!
+//! twemproxy adds up what it has counted when it is asked, and begins to count anew then. So a document has what was complete at the
+//! reading before, by whomever: each reading asks twice, and takes the second one.
+//! What does not live here: where the port is (`config`), and which pools of the cluster these are (`pools`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::{lock, net};
+use cfgserver_model::{Age, HostPort, Instant};
+use serde_json::{Map, Value};
+use tokio::io::AsyncReadExt;
+use tracing::info;
+
+const READ_EVERY: Duration = Duration::from_secs(5);
+/// Time in which a busy proxy takes over what it has counted since the first question.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+const READ_LIMIT: Duration = Duration::from_secs(1);
+/// Longest document: some 30,000 servers.
+const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
+/// The numbers are averages over this time.
+const AVERAGE_MS: Age = 60_000;
+/// Numbers that could not be read again for so long are unknown.
+const EXPIRED_MS: Age = 30_000;
+
+/// What the task that reads the statistics has found.
+#[derive(Debug)]
+pub(super) struct Requests {
+    /// Pool of the proxy's file -> requests per second, and when that was read.
+    known: Mutex<(BTreeMap<String, u64>, Instant)>,
+    clock: Clock,
+}
+
+impl Requests {
+    /// Reads the statistics at this address until the tasks stop.
+    pub(super) fn start(address: Option<&HostPort>, clock: Clock, tasks: &Tasks) -> Arc<Self> {
+        let known = Mutex::default();
+        let requests = Arc::new(Self { known, clock });
+        if let Some(address) = address {
+            tasks.spawn_until_stopped("statistics", requests.clone().run(address.to_string()));
+        }
+        requests
+    }
+
+    /// Pool of the proxy's file -> requests per second, as far as that is known.
+    pub(super) fn per_second(&self) -> BTreeMap<String, u64> {
+        let known = lock(&self.known);
+        match self.clock.now().since(known.1) {
+            0..EXPIRED_MS => known.0.clone(),
+            _ => BTreeMap::new(),
+        }
+    }
+
+    async fn run(self: Arc<Self>, address: String) {
+        let (mut readings, mut is_missing) = (Readings::default(), false);
+        loop {
+            tokio::time::sleep(READ_EVERY).await;
+            let read = self.read(&address).await;
+            let was_missing = std::mem::replace(&mut is_missing, read.is_err());
+            match read {
+                Ok((counted, at)) => {
+                    if let Some(per_second) = readings.add(counted, at) {
+                        *lock(&self.known) = (per_second, at);
+                    }
+                }
+                Err(fault) if !was_missing => {
+                    info!(target: "cfgserver::agent", address, %fault, "cannot read the proxy's statistics");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// What the proxy has counted, and until when.
+    async fn read(&self, address: &str) -> io::Result<(Counted, Instant)> {
+        ask(address).await?;
+        let at = self.clock.now();
+        tokio::time::sleep(ASK_AGAIN).await;
+        let counted = Counted::read(&ask(address).await?);
+        Ok((counted.ok_or(io::Error::other("no statistics of twemproxy"))?, at))
+    }
+}
+
+async fn ask(address: &str) -> io::Result<Vec<u8>> {
+    let exchange = async {
+        let mut document = Vec::new();
+        let stream = net::connect(address, READ_LIMIT).await?;
+        stream.take(DOCUMENT_BYTES_MAX).read_to_end(&mut document).await?;
+        Ok(document)
+    };
+    let answer = tokio::time::timeout(READ_LIMIT, exchange).await;
+    answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// The counters of one document.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Counted {
+    /// When the proxy was started, in Unix seconds. Then its counters began at zero.
+    started: i64,
+    /// Pool -> requests that were sent to its servers.
+    requests: BTreeMap<String, u64>,
+}
+
+impl Counted {
+    fn read(document: &[u8]) -> Option<Self> {
+        // twemproxy writes names as they are, in any encoding.
+        let document: Map<String, Value> = serde_json::from_str(&String::from_utf8_lossy(document)).ok()?;
+        let number = |name: &str| document.get(name)?.as_i64();
+        let requests = |pool: &Map<String, Value>| -> u64 {
+            let servers = pool.values().filter_map(|server| server.get("requests")?.as_u64());
+            servers.fold(0, u64::saturating_add)
+        };
+        let pools = document
+            .iter()
+            .filter_map(|(name, pool)| Some((name, pool.as_object()?)));
+        Some(Self {
+            started: number("timestamp")?.checked_sub(number("uptime")?)?,
+            requests: pools.map(|(name, pool)| (name.clone(), requests(pool))).collect(),
+        })
+    }
+
+    /// Whether the counters went on from these earlier ones.
+    fn continues(&self, earlier: &Self) -> bool {
+        let has_grown = |(pool, before): (&String, &u64)| self.requests.get(pool).is_some_and(|now| now >= before);
+        self.started == earlier.started && earlier.requests.iter().all(has_grown)
+    }
+}
+
+/// The readings over which the average goes, the last one at the end.
+#[derive(Debug, Default)]
+struct Readings(VecDeque<(Counted, Instant)>);
+
+impl Readings {
+    /// Adds a reading; returns the requests per second since the first one. `None`: the proxy has been restarted, or this is the
+    /// first one.
+    fn add(&mut self, counted: Counted, at: Instant) -> Option<BTreeMap<String, u64>> {
+        self.0
+            .retain(|(earlier, then)| counted.continues(earlier) && at.since(*then) <= AVERAGE_MS);
+        let first = self.0.front().map(|(first, since)| (first, at.since(*since)));
+        let per_second = first.filter(|(_, ms)| *ms > 0).map(|(first, ms)| {
+            let grown = |(pool, now): (&String, &u64)| Some((pool.clone(), now - first.requests.get(pool)?));
+            let grown = counted.requests.iter().filter_map(grown);
+            grown
+                .map(|(pool, number)| (pool, number.saturating_mul(1_000) / ms))
+                .collect()
+        });
+        self.0.push_back((counted, at));
+        per_second
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const DOCUMENT: &str = "{\"service\":\"nutcracker\", \"source\":\"h\", \"version\":\"0.5.0\", \"uptime\":40, \"timestamp\":1700000040, \
+        \"total_connections\":9, \"curr_connections\":3, \"shop\": {\"client_eof\":1,\"client_connections\":2,\"forward_error\":0, \
+        \"one\": {\"server_eof\":0,\"requests\":700,\"request_bytes\":9}, \"two\": {\"requests\":300,\"responses\":299}}, \
+        \"idle\": {\"client_eof\":0}}\n";
+
+    fn counted(started: i64, requests: &[(&str, u64)]) -> Counted {
+        let requests = requests.iter().map(|(pool, number)| ((*pool).to_owned(), *number));
+        Counted {
+            started,
+            requests: requests.collect(),
+        }
+    }
+
+    #[test]
+    fn the_requests_of_a_pool_are_those_of_its_servers() {
+        let expected = counted(1_700_000_000, &[("idle", 0), ("shop", 1_000)]);
+        assert_eq!(Counted::read(DOCUMENT.as_bytes()), Some(expected));
+        let latin1 = b"{\"uptime\":1,\"timestamp\":8,\"caf\xe9\":{}}";
+        assert_eq!(Counted::read(latin1).unwrap().started, 7);
+        for other in [
+            "",
+            "{",
+            "-ERR unknown command\r\n",
+            "[]",
+            "{}",
+            "{\"uptime\":\"1\"}",
+            &DOCUMENT[..200],
+        ] {
+            assert_eq!(Counted::read(other.as_bytes()), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_average_goes_over_a_minute_and_begins_anew_with_a_restarted_proxy() {
+        let mut readings = Readings::default();
+        let mut add = |started, number, seconds: u64| {
+            let per_second = readings.add(counted(started, &[("shop", number)]), Instant(seconds * 1_000));
+            per_second.map(|per_second| per_second["shop"])
+        };
+        assert_eq!(add(1, 500, 10), None, "what was before is unknown");
+        assert_eq!(add(1, 1_500, 20), Some(100));
+        assert_eq!(add(1, 1_500, 70), Some(16));
+        assert_eq!(add(1, 7_500, 80), Some(100), "the first reading is too old");
+        assert_eq!(add(2, 9_000, 90), None, "another process, with more requests already");
+        assert_eq!(add(2, 9_050, 100), Some(5));
+        assert_eq!(add(2, 50, 110), None, "restarted within a second");
+        assert_eq!(add(2, 50, 110), None, "no time has passed");
+        assert_eq!(add(2, 60, 120), Some(1));
+    }
+
+    #[tokio::test]
+    async fn a_port_that_says_nothing_is_a_fault_and_numbers_expire() {
+        let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        assert_eq!(ask(&address).await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+
+        let clock = Clock::start();
+        let requests = Requests::start(None, clock, &Tasks::default());
+        assert!(requests.per_second().is_empty());
+        let known = BTreeMap::from([("shop".to_owned(), 7)]);
+        *lock(&requests.known) = (known.clone(), clock.now());
+        assert_eq!(requests.per_second(), known);
+        *lock(&requests.known) = (known, clock.now().minus(EXPIRED_MS));
+        assert!(requests.per_second().is_empty());
+    }
+}

@@ -1,0 +1,138 @@
+//! Whether a proxy that a service manager runs serves clients.
+//!
+//! A restart command succeeds as soon as the process is started. A proxy that cannot read its file ends right after that, and no
+//! client reaches a Redis. So the agent looks whether the proxy listens. A proxy in a container of its own may listen where the
+//! agent does not see it: it is only missed if it was seen before, or if systemd says that it does not run.
+
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_model::{Age, Instant};
+use tracing::{info, warn};
+
+use super::command::Commands;
+use super::sockets::is_listening;
+use super::systemd::{StartLimit, SystemdCommand};
+use crate::config::Process;
+
+/// A restarted proxy must listen after this time.
+const START_LIMIT_MS: Age = 1_000;
+const START_STEP: Duration = Duration::from_millis(2);
+/// A proxy that has not listened for so long does not run. Longer than a restart by others takes.
+const MISSING_MS: Age = 2_000;
+/// How often systemd is asked about a proxy that does not listen.
+const ASK_EVERY_MS: Age = 30_000;
+
+/// The service of a proxy that the agent does not run itself.
+pub(super) struct Service {
+    systemd: Option<SystemdCommand>,
+    pub(super) start_limit: StartLimit,
+    commands: Commands,
+    clock: Clock,
+    has_listened: bool,
+    /// It runs, and does not listen where the agent would see it.
+    is_hidden: bool,
+    missing_since: Option<Instant>,
+    asked_at: Option<Instant>,
+    /// Why the proxy serves no client.
+    pub(super) fault: Option<String>,
+}
+
+impl Service {
+    pub(super) fn new(process: &Process, commands: &Commands, clock: Clock) -> Self {
+        let systemd = match process {
+            Process::Restart(words) => SystemdCommand::find(words),
+            Process::Run(_) => None,
+        };
+        Self {
+            systemd,
+            start_limit: StartLimit::default(),
+            commands: commands.clone(),
+            clock,
+            has_listened: false,
+            is_hidden: false,
+            missing_since: None,
+            asked_at: None,
+            fault: None,
+        }
+    }
+
+    pub(super) async fn prepare_restart(&mut self, listen: Option<&str>) {
+        self.has_listened |= listen.is_some_and(is_listening);
+        if let Some(systemd) = &self.systemd {
+            self.start_limit.clear(systemd, &self.commands).await;
+        }
+    }
+
+    /// The restart command has ended. Waits until the proxy listens, if that can be seen.
+    pub(super) async fn restarted(&mut self, succeeded: bool, listen: Option<&str>) {
+        if !succeeded {
+            return self.start_limit.failed();
+        }
+        let Some(listen) = listen.filter(|_| self.is_expected()) else {
+            return;
+        };
+        let started = self.clock.now();
+        while !is_listening(listen) {
+            if self.clock.now().since(started) >= START_LIMIT_MS {
+                self.missing_since = Some(started);
+                self.asked_at = None;
+                self.miss(listen).await;
+                return;
+            }
+            tokio::time::sleep(START_STEP).await;
+        }
+        self.listens();
+    }
+
+    /// Looks whether the proxy listens, between restarts. Returns whether it must be restarted.
+    pub(super) async fn look(&mut self, listen: &str) -> bool {
+        if is_listening(listen) {
+            self.listens();
+            return false;
+        }
+        let now = self.clock.now();
+        let since = *self.missing_since.get_or_insert(now);
+        self.is_expected() && now.since(since) >= MISSING_MS && self.miss(listen).await
+    }
+
+    fn is_expected(&self) -> bool {
+        self.has_listened || (self.systemd.is_some() && !self.is_hidden)
+    }
+
+    fn listens(&mut self) {
+        self.has_listened = true;
+        self.missing_since = None;
+        self.asked_at = None;
+        if self.fault.take().is_some() {
+            info!(target: "cfgserver::agent", "the proxy runs again");
+        }
+    }
+
+    /// Nothing listens where the proxy should. Returns whether it must be restarted: systemd does not start it again, because it was
+    /// started too often.
+    async fn miss(&mut self, listen: &str) -> bool {
+        let now = self.clock.now();
+        if self.asked_at.is_some_and(|at| now.since(at) < ASK_EVERY_MS) {
+            return false;
+        }
+        self.asked_at = Some(now);
+        let mut fault = format!("the proxy does not run: nothing listens at {listen}");
+        let mut must_restart = false;
+        if let Some(systemd) = &self.systemd {
+            let shown = systemd.ask(&["show", "-p", "ActiveState", "-p", "Result"], &self.commands);
+            let shown = shown.await.unwrap_or_default();
+            if shown.contains("ActiveState=active") && !self.has_listened {
+                self.is_hidden = true;
+                return false;
+            }
+            must_restart = shown.contains("Result=start-limit-hit");
+            fault.push_str(&format!(" (systemctl status {})", systemd.units()));
+        }
+        if self.fault.as_ref() != Some(&fault) {
+            warn!(target: "cfgserver::agent", fault);
+        }
+        self.fault = Some(fault);
+        must_restart
+    }
+}

@@ -1,0 +1,421 @@
+//! Runs the proxy as a child process: restarts it for a new file, and when it exits by itself.
+//!
+//! ```text
+//! idle --restart--> running --exits--> waiting --pause is over--> running
+//!                   running --restart--> SIGTERM .. (SIGKILL) .. running
+//! ```
+//!
+//! The proxy inherits the agent's standard output and error. With a pipe, it would block when the agent reads too slowly.
+//!
+//! It also ends proxies whose agent was killed (`kill -9`). The agent saves the identity of its child in a file. The file is
+//! missing if the agent was killed before it was written, or if the disk was full. So each child also has a mark in its
+//! environment, which its own children inherit.
+//! What does not live here: the proxy's file.
+
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::Instant;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+use tokio::process::{Child, Command};
+use tokio::sync::{Notify, mpsc, oneshot};
+use tracing::{info, warn};
+
+use super::command::{describe, prepare, signal};
+use super::sockets::count_listeners;
+use super::status::ChildStatus;
+use crate::state::SavedFile;
+
+/// Time between SIGTERM and SIGKILL.
+const STOP_LIMIT: Duration = Duration::from_secs(5);
+/// Time after a start in which the proxy must listen. An exit within this time is reported as a failed restart.
+const START_LIMIT_MS: u64 = 500;
+/// The proxy counts as started when its number of listeners has been the same for this long. nutcracker listens for its
+/// statistics first, and exits later if the port of a pool is taken.
+const STEADY_LISTENING_MS: u64 = 100;
+/// Interval at which the listeners are counted: the precision of the measured downtime.
+const START_STEP: Duration = Duration::from_millis(1);
+/// First pause before a restart after an exit; it doubles.
+const PAUSE_MS: u64 = 200;
+const PAUSE_MAX_MS: u64 = 10_000;
+/// A proxy that ran for this long is restarted at once after an exit.
+const STEADY_MS: u64 = 10_000;
+/// Requests come from one task, one at a time.
+const REQUESTS_MAX: usize = 1;
+
+pub(super) struct ChildParts {
+    /// Program and arguments.
+    pub(super) words: Vec<String>,
+    pub(super) folder: PathBuf,
+    pub(super) identity_file: SavedFile,
+    /// Value of [`MARK`] in the child's environment: the agent's state directory.
+    pub(super) mark: PathBuf,
+    pub(super) status_changed: Arc<Notify>,
+    pub(super) clock: Clock,
+}
+
+/// Handle of the task that supervises the child. The child ends when the handle is dropped or the agent stops.
+pub(super) struct Supervisor {
+    requests: mpsc::Sender<Request>,
+    status: Arc<Mutex<ChildStatus>>,
+    parts: Arc<ChildParts>,
+}
+
+enum Request {
+    Restart(oneshot::Sender<Result<u64, String>>),
+    Stop(oneshot::Sender<()>),
+}
+
+impl Supervisor {
+    /// Starts the task. The child is started by the first [`Supervisor::restart`].
+    pub(super) fn start(parts: ChildParts, tasks: &Tasks) -> Self {
+        let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
+        let status = Arc::new(Mutex::new(ChildStatus::default()));
+        let parts = Arc::new(parts);
+        let mut supervision = Supervision {
+            parts: parts.clone(),
+            status: status.clone(),
+            running: None,
+            restart_at: None,
+            pause_ms: 0,
+        };
+        let stopping = tasks.stopping();
+        tasks.spawn("proxy", async move {
+            tokio::select! {
+                () = supervision.run(inbox) => {}
+                () = stopping.cancelled() => {}
+            }
+            supervision.end().await;
+        });
+        Self {
+            requests,
+            status,
+            parts,
+        }
+    }
+
+    /// Ends proxies that an earlier agent left running because it was killed.
+    pub(super) async fn end_orphans(&self) {
+        let saved = self.parts.identity_file.load::<ProcessIdentity>();
+        for process in saved.into_iter().chain(find_marked(&self.parts.mark)) {
+            end_process(&process, STOP_LIMIT).await;
+        }
+        self.parts.identity_file.remove();
+    }
+
+    /// Ends the child if it runs, and starts it again. Returns for how many milliseconds nothing listened, or an error if
+    /// the new process exited at once; the supervisor then continues to restart it.
+    pub(super) async fn restart(&self) -> Result<u64, String> {
+        let restarted = self.ask(Request::Restart).await;
+        restarted.unwrap_or_else(|| Err("the agent is stopping".to_owned()))
+    }
+
+    /// Sends a request to the task. `None`: the whole agent is stopping.
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+        let (reply, done) = oneshot::channel();
+        self.requests.send(request(reply)).await.ok()?;
+        done.await.ok()
+    }
+
+    pub(super) fn status(&self) -> ChildStatus {
+        lock(&self.status).clone()
+    }
+
+    pub(super) async fn stop(self) {
+        // Without a reply, the whole agent is stopping, which ends the child as well.
+        let _ = self.ask(Request::Stop).await;
+    }
+}
+
+struct Supervision {
+    parts: Arc<ChildParts>,
+    status: Arc<Mutex<ChildStatus>>,
+    running: Option<RunningChild>,
+    /// When to start the child again after an exit.
+    restart_at: Option<Instant>,
+    pause_ms: u64,
+}
+
+struct RunningChild {
+    child: Child,
+    pid: u32,
+    since: Instant,
+}
+
+impl Supervision {
+    async fn run(&mut self, mut inbox: mpsc::Receiver<Request>) {
+        loop {
+            let restart_at = self.restart_at.unwrap_or_default();
+            tokio::select! {
+                request = inbox.recv() => match request {
+                    Some(Request::Restart(reply)) => {
+                        // If the caller does not wait any more, the status has the result.
+                        let _ = reply.send(self.restart().await);
+                    }
+                    Some(Request::Stop(reply)) => {
+                        self.end().await;
+                        let _ = reply.send(());
+                        return;
+                    }
+                    None => return,
+                },
+                status = exited(&mut self.running) => {
+                    self.on_exit(&status);
+                }
+                () = self.parts.clock.sleep_until(restart_at), if self.restart_at.is_some() => {
+                    self.restart_at = None;
+                    self.update_status(|status| status.restarts += 1);
+                    if let Err(reason) = self.start() {
+                        self.schedule_restart(&reason);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Restarts the child; returns the time from the signal to the old process until the new one listens.
+    async fn restart(&mut self) -> Result<u64, String> {
+        let before = self.parts.clock.now();
+        self.restart_at = None;
+        self.pause_ms = 0;
+        self.end().await;
+        if let Err(reason) = self.start() {
+            self.schedule_restart(&reason);
+            return Err(reason);
+        }
+        let started = self.parts.clock.now();
+        let (mut listeners, mut since) = (0, started);
+        while self.parts.clock.now().since(started) < START_LIMIT_MS {
+            if let Ok(status) = tokio::time::timeout(START_STEP, exited(&mut self.running)).await {
+                return Err(self.on_exit(&status));
+            }
+            let count = self.running.as_ref().map_or(0, |child| count_listeners(child.pid));
+            if count > listeners {
+                (listeners, since) = (count, self.parts.clock.now());
+            } else if listeners > 0 && self.parts.clock.now().since(since) >= STEADY_LISTENING_MS {
+                break;
+            }
+        }
+        // A wrapper script never listens itself. The downtime then ends with its start.
+        Ok(since.since(before))
+    }
+
+    fn start(&mut self) -> Result<(), String> {
+        let mut command: Command = prepare(&self.parts.words, &self.parts.folder);
+        let spawned = command
+            .env(MARK, &self.parts.mark)
+            .stdin(Stdio::null())
+            .kill_on_drop(true)
+            .spawn();
+        let child = spawned.map_err(|error| format!("cannot run '{}': {error}", self.parts.words.join(" ")))?;
+        let pid = child.id().unwrap_or_default();
+        if let Some(identity) = ProcessIdentity::of(pid) {
+            self.parts.identity_file.save(&identity);
+        }
+        info!(target: "cfgserver::agent", pid, "proxy started");
+        let wall = self.parts.clock.wall();
+        self.update_status(|status| {
+            status.pid = Some(pid);
+            status.started = Some(wall);
+        });
+        self.running = Some(RunningChild {
+            child,
+            pid,
+            since: self.parts.clock.now(),
+        });
+        Ok(())
+    }
+
+    /// Ends the child with SIGTERM, or with SIGKILL after [`STOP_LIMIT`].
+    async fn end(&mut self) {
+        let Some(mut running) = self.running.take() else { return };
+        signal(running.pid, Signal::TERM, true);
+        if tokio::time::timeout(STOP_LIMIT, running.child.wait()).await.is_err() {
+            warn!(target: "cfgserver::agent", pid = running.pid, "proxy ignored SIGTERM, killing it");
+            signal(running.pid, Signal::KILL, true);
+            let _ = tokio::time::timeout(STOP_LIMIT, running.child.wait()).await;
+        }
+        self.clean_up(running.pid);
+    }
+
+    /// Handles an exit that the agent did not cause, and schedules a restart. Returns the reason.
+    fn on_exit(&mut self, status: &std::io::Result<ExitStatus>) -> String {
+        let (how, hint) = match status {
+            Ok(status) if status.success() => (describe(*status), " (it must stay in the foreground)"),
+            Ok(status) => (describe(*status), ""),
+            Err(error) => (format!("was lost: {error}"), ""),
+        };
+        let Some(running) = self.running.take() else {
+            return how;
+        };
+        let lived_ms = self.parts.clock.now().since(running.since);
+        let reason = format!("the proxy {how} after {lived_ms} ms{hint}");
+        self.clean_up(running.pid);
+        // A proxy that went into the background would keep the ports.
+        kill_marked(&self.parts.mark);
+        if lived_ms >= STEADY_MS {
+            self.pause_ms = 0;
+            self.restart_at = Some(self.parts.clock.now());
+        }
+        self.update_status(|status| status.last_exit = Some(reason.clone()));
+        self.schedule_restart(&reason);
+        reason
+    }
+
+    /// Kills the rest of the child's process group, which could keep the ports.
+    fn clean_up(&mut self, pid: u32) {
+        signal(pid, Signal::KILL, true);
+        self.parts.identity_file.remove();
+        self.update_status(|status| status.pid = None);
+    }
+
+    /// Schedules the next start, and doubles the pause for the one after it.
+    fn schedule_restart(&mut self, reason: &str) {
+        let now = self.parts.clock.now();
+        let restart_at = *self.restart_at.get_or_insert(now.plus(self.pause_ms.max(PAUSE_MS)));
+        self.pause_ms = (self.pause_ms.max(PAUSE_MS / 2) * 2).min(PAUSE_MAX_MS);
+        let restart_in_ms = restart_at.since(now);
+        warn!(target: "cfgserver::agent", reason, restart_in_ms, "proxy exited");
+    }
+
+    fn update_status(&self, change: impl FnOnce(&mut ChildStatus)) {
+        change(&mut lock(&self.status));
+        self.parts.status_changed.notify_one();
+    }
+}
+
+async fn exited(running: &mut Option<RunningChild>) -> std::io::Result<ExitStatus> {
+    match running {
+        Some(running) => running.child.wait().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Identifies one process, even if its id is used again later.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ProcessIdentity {
+    pid: u32,
+    /// Start time in ticks since the machine booted.
+    start: u64,
+    /// Id of that boot.
+    boot: String,
+}
+
+impl ProcessIdentity {
+    /// The running process with this id, if there is one.
+    pub(super) fn of(pid: u32) -> Option<Self> {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        Some(Self {
+            pid,
+            start: start_of(&stat)?,
+            boot: boot.trim().to_owned(),
+        })
+    }
+
+    fn is_running(&self) -> bool {
+        Self::of(self.pid).as_ref() == Some(self)
+    }
+
+    async fn ends_within(&self, limit: Duration) -> bool {
+        const STEP: Duration = Duration::from_millis(5);
+        let mut left = limit;
+        while self.is_running() {
+            if left.is_zero() {
+                return false;
+            }
+            tokio::time::sleep(STEP).await;
+            left = left.saturating_sub(STEP);
+        }
+        true
+    }
+}
+
+/// Environment variable that marks a child. Its value is the agent's state directory.
+pub(super) const MARK: &str = "CFGSERVER_AGENT_CHILD";
+
+/// Finds the processes with the mark of this state directory. Processes of other users cannot be read, and are no
+/// children of this agent.
+pub(super) fn find_marked(folder: &Path) -> Vec<ProcessIdentity> {
+    let mut mark = format!("{MARK}=").into_bytes();
+    mark.extend_from_slice(folder.as_os_str().as_bytes());
+    let own = std::process::id();
+    let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    let is_marked = |pid: &u32| {
+        fs::read(format!("/proc/{pid}/environ"))
+            .is_ok_and(|words| words.split(|byte| *byte == 0).any(|word| word == mark))
+    };
+    pids.filter(|pid| *pid != own)
+        .filter(is_marked)
+        .filter_map(ProcessIdentity::of)
+        .collect()
+}
+
+/// Kills the processes with the mark, also those that have left the child's process group.
+pub(super) fn kill_marked(folder: &Path) {
+    for process in find_marked(folder) {
+        signal(process.pid, Signal::KILL, false);
+    }
+}
+
+/// The start time: field 22 of `/proc/<pid>/stat`. Counted from the last `)`, because the name before it can contain spaces
+/// and parentheses. `None` for a zombie, which has ended.
+fn start_of(stat: &str) -> Option<u64> {
+    let (_, fields) = stat.rsplit_once(')')?;
+    let mut fields = fields.split_ascii_whitespace();
+    let state = fields.next()?;
+    let start = fields.nth(18)?.parse().ok()?;
+    (!matches!(state, "Z" | "X")).then_some(start)
+}
+
+/// Ends the process and its group with SIGTERM, or with SIGKILL after `limit`. Does nothing if its id now belongs to
+/// another process.
+pub(super) async fn end_process(process: &ProcessIdentity, limit: Duration) {
+    if !process.is_running() {
+        return;
+    }
+    warn!(target: "cfgserver::agent", pid = process.pid, "ending the proxy of an earlier agent");
+    signal(process.pid, Signal::TERM, true);
+    signal(process.pid, Signal::TERM, false);
+    if !process.ends_within(limit).await {
+        signal(process.pid, Signal::KILL, true);
+        signal(process.pid, Signal::KILL, false);
+        process.ends_within(limit).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_identified_by_its_start_time() {
+        let stat = "42 (a) b) c) S 1 42 42 0 -1 4194560 100 0 0 0 0 0 0 0 20 0 1 0 7654321 1000 10 18";
+        assert_eq!(start_of(stat), Some(7_654_321));
+        assert_eq!(start_of(&stat.replace(") S ", ") Z ")), None);
+        for torn in ["", "42", "42 (a", "42 (a) S 1 42"] {
+            assert_eq!(start_of(torn), None);
+        }
+        let own = ProcessIdentity::of(std::process::id()).unwrap();
+        assert!(own.is_running());
+        let other = ProcessIdentity {
+            start: own.start + 1,
+            ..own.clone()
+        };
+        assert!(!other.is_running());
+        let after_a_reboot = ProcessIdentity {
+            boot: "x".to_owned(),
+            ..own
+        };
+        assert!(!after_a_reboot.is_running());
+    }
+}

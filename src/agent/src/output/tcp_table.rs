@@ -1,0 +1,227 @@
+//! The open TCP connections of this host to given addresses.
+//!
+//! Clients wait while these are looked for. So the kernel is asked by netlink (`sock_diag`), which filters by state and port: the table in
+//! `/proc` has a line for every connection that ended in the last minute, and takes 100 ms on a busy host. That table is read only for
+//! another network namespace, and where netlink is forbidden.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use cfgserver_model::Address;
+use rustix::io::retry_on_intr;
+use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
+
+/// Each question walks through all sockets of the host. For more ports, one question without a port is quicker.
+const PORTS_MAX: usize = 4;
+
+// From `linux/netlink.h`, `linux/sock_diag.h` and `linux/inet_diag.h`.
+const SOCK_DIAG_BY_FAMILY: u16 = 20;
+const NLMSG_DONE: u16 = 3;
+const NLM_F_REQUEST_DUMP: u16 = 0x301;
+const IPPROTO_TCP: u8 = 6;
+const ESTABLISHED_OR_SYN_SENT: u32 = 0b110;
+const HEADER_BYTES: usize = 16;
+const REQUEST_BYTES: u32 = 72;
+/// The kernel sends at most so much at a time.
+const REPLY_BYTES: usize = 32 * 1024;
+
+/// A connection that is established, or begins.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Connection {
+    pub(super) own: SocketAddr,
+    other: SocketAddr,
+    /// The number of its user.
+    pub(super) user: String,
+    pub(super) inode: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    fn of(ip: IpAddr) -> Self {
+        if ip.is_ipv4() { Self::V4 } else { Self::V6 }
+    }
+}
+
+/// Each connection to one of these addresses. `elsewhere` is a process of another network namespace, whose connections are meant.
+pub(super) fn connections_to(to: &BTreeSet<Address>, elsewhere: Option<u32>) -> Vec<(Address, Connection)> {
+    let families = BTreeSet::from_iter(to.iter().map(|address| Family::of(address.ip)));
+    let ports = BTreeSet::from_iter(to.iter().map(|address| address.port));
+    let of_family = |family| match elsewhere {
+        Some(process) => read_table(&process.to_string(), family),
+        None => ask_kernel(family, &ports).unwrap_or_else(|| read_table("self", family)),
+    };
+    let with_place = |connection: Connection| {
+        let address = Address::new(connection.other.ip(), connection.other.port()).ok()?;
+        to.contains(&address).then_some((address, connection))
+    };
+    families
+        .into_iter()
+        .flat_map(of_family)
+        .filter_map(with_place)
+        .collect()
+}
+
+/// At least the connections to these ports. `None` if the kernel refuses.
+fn ask_kernel(family: Family, ports: &BTreeSet<u16>) -> Option<Vec<Connection>> {
+    let (kind, protocol) = (SocketType::DGRAM, Some(netlink::SOCK_DIAG));
+    let socket = net::socket_with(AddressFamily::NETLINK, kind, SocketFlags::CLOEXEC, protocol).ok()?;
+    let any_port = BTreeSet::from([0]);
+    let (mut found, mut buffer) = (Vec::new(), vec![0; REPLY_BYTES]);
+    for port in if ports.len() > PORTS_MAX { &any_port } else { ports } {
+        retry_on_intr(|| net::send(&socket, &question(family, *port), SendFlags::empty())).ok()?;
+        'replies: loop {
+            // The kernel writes each part within the call before, so that nothing is waited for.
+            let (length, _) = retry_on_intr(|| net::recv(&socket, &mut buffer[..], RecvFlags::DONTWAIT)).ok()?;
+            let mut rest = buffer.get(..length)?;
+            while !rest.is_empty() {
+                let length = usize::try_from(u32::from_ne_bytes(bytes_at(rest, 0)?)).ok()?;
+                let body = rest.get(HEADER_BYTES..length)?;
+                match u16::from_ne_bytes(bytes_at(rest, 4)?) {
+                    SOCK_DIAG_BY_FAMILY => found.push(Connection::of_reply(family, body)?),
+                    // A kernel without the module for TCP puts its error here.
+                    NLMSG_DONE if bytes_at(body, 0)? == [0; 4] => break 'replies,
+                    _ => return None,
+                }
+                rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+            }
+        }
+    }
+    Some(found)
+}
+
+/// A `nlmsghdr` and an `inet_diag_req_v2`.
+fn question(family: Family, port: u16) -> Vec<u8> {
+    let family = match family {
+        Family::V4 => AddressFamily::INET,
+        Family::V6 => AddressFamily::INET6,
+    };
+    let parts: [&[u8]; 9] = [
+        &REQUEST_BYTES.to_ne_bytes(),
+        &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),
+        &NLM_F_REQUEST_DUMP.to_ne_bytes(),
+        &[0; 8],
+        &[family.as_raw() as u8, IPPROTO_TCP, 0, 0],
+        &ESTABLISHED_OR_SYN_SENT.to_ne_bytes(),
+        &[0; 2],
+        &port.to_be_bytes(),
+        &[0; 44],
+    ];
+    parts.concat()
+}
+
+fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+    bytes.get(at..at + N)?.try_into().ok()
+}
+
+fn read_table(process: &str, family: Family) -> Vec<Connection> {
+    let table = match family {
+        Family::V4 => "tcp",
+        Family::V6 => "tcp6",
+    };
+    let table = fs::read_to_string(format!("/proc/{process}/net/{table}")).unwrap_or_default();
+    table.lines().skip(1).filter_map(Connection::of_line).collect()
+}
+
+impl Connection {
+    /// Reads an `inet_diag_msg`.
+    fn of_reply(family: Family, reply: &[u8]) -> Option<Self> {
+        let end = |ip_at, port_at| {
+            let ip = match family {
+                Family::V4 => IpAddr::from(bytes_at::<4>(reply, ip_at)?),
+                Family::V6 => IpAddr::from(bytes_at::<16>(reply, ip_at)?).to_canonical(),
+            };
+            Some(SocketAddr::new(ip, u16::from_be_bytes(bytes_at(reply, port_at)?)))
+        };
+        Some(Self {
+            own: end(8, 4)?,
+            other: end(24, 6)?,
+            user: u32::from_ne_bytes(bytes_at(reply, 64)?).to_string(),
+            inode: u32::from_ne_bytes(bytes_at(reply, 68)?).into(),
+        })
+    }
+
+    /// `sl local remote state queues timer retransmits uid timeout inode ...`; state 01 is established, 02 begins.
+    fn of_line(line: &str) -> Option<Self> {
+        let mut fields = line.split_ascii_whitespace().skip(1);
+        let (own, other, state) = (fields.next()?, fields.next()?, fields.next()?);
+        if !["01", "02"].contains(&state) {
+            return None;
+        }
+        Some(Self {
+            own: address(own)?,
+            other: address(other)?,
+            user: fields.nth(3)?.to_owned(),
+            inode: fields.nth(1)?.parse().ok()?,
+        })
+    }
+}
+
+/// Reads `0100007F:1F90`: the address in words of the processor's byte order.
+pub(super) fn address(text: &str) -> Option<SocketAddr> {
+    let (ip, port) = text.split_once(':')?;
+    let word = |at: usize| Some(u32::from_str_radix(ip.get(at * 8..at * 8 + 8)?, 16).ok()?.to_ne_bytes());
+    let ip = match ip.len() {
+        8 => IpAddr::from(Ipv4Addr::from(word(0)?)),
+        _ => {
+            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
+            let bytes: [u8; 16] = words.concat().try_into().ok()?;
+            IpAddr::from(Ipv6Addr::from(bytes)).to_canonical()
+        }
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::time::Duration;
+
+    use cfgserver_io::net;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_is_read_from_its_line() {
+        let line = "   3: 0100007F:A3C4 0200007F:18EB 01 00000000:00000000 00:00000000 00000000  1000        0 92837 1 0000 20 4 30 10 -1";
+        let connection = Connection::of_line(line).unwrap();
+        assert_eq!(
+            (connection.own.to_string(), connection.other.to_string()),
+            ("127.0.0.1:41924".into(), "127.0.0.2:6379".into())
+        );
+        assert_eq!((connection.user.as_str(), connection.inode), ("1000", 92837));
+        let mapped = address("0000000000000000FFFF00000100007F:0050").unwrap();
+        assert_eq!(mapped.to_string(), "127.0.0.1:80");
+        assert_eq!(
+            address("00000000000000000000000001000000:0050").unwrap().to_string(),
+            "[::1]:80"
+        );
+    }
+
+    #[tokio::test]
+    async fn netlink_and_the_table_show_the_same_connections() {
+        let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let to = listener.local_addr().unwrap();
+        let mut clients = Vec::new();
+        for _ in 0..100 {
+            clients.push(net::connect(&to.to_string(), Duration::from_secs(5)).await.unwrap());
+        }
+        let ours = |mut found: Vec<Connection>| {
+            found.retain(|connection| connection.other == to);
+            found.sort_by_key(|connection| connection.own);
+            found.dedup();
+            found
+        };
+        let asked = ours(ask_kernel(Family::V4, &[1, to.port()].into()).unwrap());
+        assert_eq!(asked.len(), clients.len());
+        assert_eq!(ours(ask_kernel(Family::V4, &(1..9).collect()).unwrap()), asked);
+        // A table that changes while it is read may skip a line.
+        let read = (0..5).flat_map(|_| read_table("self", Family::V4));
+        assert_eq!(ours(read.collect()), asked);
+    }
+}

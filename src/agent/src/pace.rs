@@ -1,0 +1,468 @@
+//! Decides when changes reach the proxy. Pure: every method takes `now`.
+//!
+//! A change passes two stages. [`Settling`] holds back addresses that may soon change back, such as those of a replica that
+//! restarts. [`Pacer`] combines a burst of changes into one restart of the proxy, and keeps a pause between restarts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cfgserver_model::Instant;
+use cfgserver_state::proxies::REST_MS_MAX;
+
+use crate::follow::{OpenSwitch, SwitchKind};
+use crate::{Pace, Route, Table};
+
+/// First pause after a refused change; it doubles with each further refusal.
+const BACKOFF_MS: u64 = 1_000;
+/// Longest pause after a refused change.
+const BACKOFF_MAX_MS: u64 = 60_000;
+
+/// For this long at most, a change waits for coordinated switches of other groups: when a region is left, all groups of a pool move
+/// together. Their clients lose nothing by that, as they would by a wait for the failover of a dead primary.
+const COORDINATED_MS_MAX: u64 = 2_000;
+
+/// Which changes are held back until they have settled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Settle {
+    /// Changes of replicas. A new primary is passed on at once.
+    Replicas,
+    /// All changes, because the proxy follows its primaries by itself.
+    All,
+}
+
+/// Holds back changed addresses until they have been the same for `settle-ms`. Each group settles alone, so that one
+/// unstable replica does not delay the other groups.
+#[derive(Debug)]
+pub struct Settling {
+    rule: Settle,
+    settle_ms: u64,
+    settled: Table,
+    held: BTreeMap<String, Held>,
+}
+
+#[derive(Clone, Debug)]
+struct Held {
+    route: Route,
+    since: Instant,
+}
+
+impl Settling {
+    pub fn new(rule: Settle, pace: &Pace, settled: Table) -> Self {
+        Self {
+            rule,
+            settle_ms: pace.settle_ms,
+            settled,
+            held: BTreeMap::new(),
+        }
+    }
+
+    /// The table to apply now: the settled addresses, and all new primaries. A new primary is included even if it has not
+    /// settled: a restart with the old address would move back a proxy that has already followed the new one by itself.
+    pub fn take(&mut self) -> &Table {
+        let settled = &mut self.settled.routes;
+        self.held.retain(|group, held| {
+            let known = settled.get_mut(group);
+            let Some(known) = known.filter(|known| known.primary != held.route.primary) else {
+                return true;
+            };
+            known.clone_from(&held.route);
+            false
+        });
+        &self.settled
+    }
+
+    /// Takes in the latest table; returns whether there is something new to apply.
+    pub fn update(&mut self, table: &Table, now: Instant) -> bool {
+        self.settled.cluster.clone_from(&table.cluster);
+        // Members do not settle: they only decide which servers belong to a group, and are never written to a file.
+        let members_changed = self.settled.members != table.members;
+        self.settled.members.clone_from(&table.members);
+        // The cluster decides about pools, and paces their changes.
+        let pools_changed = self.settled.pools != table.pools;
+        self.settled.pools.clone_from(&table.pools);
+        for (group, route) in &table.routes {
+            let held = self
+                .held
+                .get(group)
+                .filter(|held| has_same_addresses(&held.route, route));
+            let since = held.map_or(now, |held| held.since);
+            let route = route.clone();
+            self.held.insert(group.clone(), Held { route, since });
+        }
+        self.held.retain(|group, _| table.routes.contains_key(group));
+        self.release(now) || members_changed || pools_changed
+    }
+
+    /// Passes on what has settled; returns whether an address changed.
+    pub fn release(&mut self, now: Instant) -> bool {
+        let mut changed = false;
+        let (rule, settle_ms) = (self.rule, self.settle_ms);
+        let settled = &mut self.settled.routes;
+        self.held.retain(|group, held| {
+            let before = settled.get(group);
+            let wait_ms = before.map_or(0, |before| match rule {
+                _ if has_same_addresses(before, &held.route) => 0,
+                Settle::Replicas if before.primary != held.route.primary => 0,
+                Settle::Replicas | Settle::All => settle_ms,
+            });
+            if now.since(held.since) < wait_ms {
+                return true;
+            }
+            changed |= before.is_none_or(|before| !has_same_addresses(before, &held.route));
+            settled.insert(group.clone(), held.route.clone());
+            false
+        });
+        changed
+    }
+
+    pub fn is_holding(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    pub fn next_release(&self) -> Option<Instant> {
+        self.held.values().map(|held| held.since.plus(self.settle_ms)).min()
+    }
+}
+
+/// Compares addresses without the version, which also rises when a setting of the group changes.
+fn has_same_addresses(one: &Route, other: &Route) -> bool {
+    one.primary == other.primary && one.replicas == other.replicas
+}
+
+/// Schedules the next attempt to apply changes.
+#[derive(Debug, Default)]
+pub struct Pacer {
+    pace: Pace,
+    /// Shortest pause between two restarts that the proxy's service manager permits.
+    service_pause: Duration,
+    /// Times of the first and the last change that were not applied yet.
+    changes: Option<(Instant, Instant)>,
+    /// Until when changes wait for switches that have begun, and for how long at most.
+    expected: Option<(Instant, u64)>,
+    /// The changes cost no restart: they wait for no switch, and for no pause.
+    is_free: bool,
+    refused_at: Option<Instant>,
+    applied_at: Option<Instant>,
+    refusals: u32,
+}
+
+impl Pacer {
+    pub fn new(pace: Pace) -> Self {
+        Self {
+            pace,
+            ..Self::default()
+        }
+    }
+
+    /// Records a change. It can remove the reason of earlier refusals, so their long pause ends.
+    pub fn changed(&mut self, now: Instant) {
+        let waiting = self.changes.filter(|_| self.refusals == 0);
+        let first = waiting.map_or(now, |(first, _)| first);
+        self.changes = Some((first, now));
+        self.refusals = self.refusals.min(1);
+        self.is_free = false;
+    }
+
+    /// The changes that are recorded so far need no restart.
+    pub fn needs_no_restart(&mut self) {
+        self.is_free = true;
+    }
+
+    /// Records the switches that have begun and not ended. Changes wait for them: the proxy may not restart again soon, and the
+    /// clients of the group that switches last would wait for that.
+    pub fn expect<'a>(&mut self, open: impl Iterator<Item = &'a OpenSwitch>) {
+        let limits = open.map(|switch| {
+            let max_ms = match switch.kind {
+                SwitchKind::Failover => self.pace.debounce_max_ms,
+                SwitchKind::Coordinated => self.pace.debounce_max_ms.max(COORDINATED_MS_MAX),
+            };
+            // A switch that takes longer than that may never end.
+            (switch.began_at.plus(max_ms), max_ms)
+        });
+        self.expected = limits.max();
+    }
+
+    /// Records that the changes were applied and the proxy was restarted. `service_pause`: the shortest pause before the next
+    /// restart that its service manager permits.
+    pub fn applied(&mut self, now: Instant, service_pause: Duration) {
+        self.unchanged();
+        self.service_pause = service_pause;
+        self.applied_at = Some(now);
+    }
+
+    /// Records that the changes needed no restart.
+    pub fn unchanged(&mut self) {
+        self.changes = None;
+        self.refusals = 0;
+    }
+
+    /// Records that the changes could not be applied.
+    pub fn refused(&mut self, now: Instant) {
+        self.refused_at = Some(now);
+        self.refusals = self.refusals.saturating_add(1);
+    }
+
+    pub fn is_pending(&self) -> bool {
+        self.changes.is_some()
+    }
+
+    /// From when the cluster may count what was applied last; `None`: now. It then moves the next primaries by plan, and a proxy
+    /// that may not restart yet would cut their clients off.
+    pub fn rests_until(&self, now: Instant) -> Option<Instant> {
+        let pause_ms = self.restart_pause_ms().min(REST_MS_MAX);
+        let at = self.applied_at?.plus(pause_ms);
+        Some(at).filter(|at| now < *at)
+    }
+
+    fn restart_pause_ms(&self) -> u64 {
+        self.pace.restart_pause_ms.max(self.service_pause.as_millis() as u64)
+    }
+
+    /// When to apply the changes; `None` without changes.
+    pub fn due(&self) -> Option<Instant> {
+        let (first, last) = self.changes?;
+        let quiet = last.plus(self.pace.debounce_ms);
+        if self.is_free && self.refusals == 0 {
+            // The names lead to the new primaries already. Writing and checking the file would hold up those of the next switch.
+            return Some(quiet.min(first.plus(self.pace.debounce_max_ms)));
+        }
+        let (switched, max_ms) = self.expected.unwrap_or((quiet, self.pace.debounce_max_ms));
+        let debounced = quiet.max(switched).min(first.plus(max_ms));
+        let pause_ms = self.restart_pause_ms();
+        let after_restart = self.applied_at.map_or(debounced, |applied| applied.plus(pause_ms));
+        let after_refusal = match (self.refused_at, self.refusals) {
+            (None, _) | (_, 0) => debounced,
+            (Some(refused), refusals) => refused.plus(backoff_ms(refusals)),
+        };
+        Some(debounced.max(after_restart).max(after_refusal))
+    }
+}
+
+fn backoff_ms(refusals: u32) -> u64 {
+    let doublings = refusals.saturating_sub(1).min(16);
+    (BACKOFF_MS << doublings).min(BACKOFF_MAX_MS)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    const PACE: Pace = Pace {
+        debounce_ms: 30,
+        debounce_max_ms: 200,
+        restart_pause_ms: 1_000,
+        settle_ms: 5_000,
+        refresh_ms: 10_000,
+    };
+
+    fn table(routes: &[(&str, u16, u64, &[u16])]) -> Table {
+        let at = |port: &u16| cfgserver_model::Address::parse("10.0.0.1", &port.to_string()).unwrap();
+        let route = |(group, primary, version, replicas): &(&str, u16, u64, &[u16])| {
+            let route = Route {
+                primary: at(primary),
+                version: *version,
+                replicas: replicas.iter().map(at).collect(),
+            };
+            ((*group).to_owned(), route)
+        };
+        Table {
+            cluster: Some("c".to_owned()),
+            routes: routes.iter().map(route).collect(),
+            ..Table::default()
+        }
+    }
+
+    #[test]
+    fn a_change_waits_for_the_debounce_time() {
+        let mut pacer = Pacer::new(PACE);
+        assert_eq!(pacer.due(), None);
+        pacer.changed(Instant(1_000));
+        assert_eq!(pacer.due(), Some(Instant(1_030)));
+        pacer.changed(Instant(1_020));
+        assert_eq!(pacer.due(), Some(Instant(1_050)));
+    }
+
+    #[test]
+    fn a_long_burst_is_applied_at_the_longest_debounce() {
+        let mut pacer = Pacer::new(PACE);
+        for at in (1_000..1_200).step_by(20) {
+            pacer.changed(Instant(at));
+        }
+        assert_eq!(pacer.due(), Some(Instant(1_200)));
+    }
+
+    fn begun(kind: SwitchKind, began_at: u64) -> OpenSwitch {
+        let began_at = Instant(began_at);
+        OpenSwitch { kind, began_at }
+    }
+
+    #[test]
+    fn a_change_waits_for_switches_that_have_begun() {
+        let mut pacer = Pacer::new(PACE);
+        pacer.expect([begun(SwitchKind::Failover, 990)].iter());
+        assert_eq!(pacer.due(), None);
+        pacer.changed(Instant(1_000));
+        assert_eq!(pacer.due(), Some(Instant(1_190)), "it may never end");
+        pacer.expect([begun(SwitchKind::Failover, 1_050)].iter());
+        assert_eq!(
+            pacer.due(),
+            Some(Instant(1_200)),
+            "never longer than the longest debounce"
+        );
+        pacer.changed(Instant(1_080));
+        pacer.expect([].iter());
+        assert_eq!(pacer.due(), Some(Instant(1_110)));
+    }
+
+    #[test]
+    fn a_pool_that_moves_by_plan_costs_one_restart() {
+        let mut pacer = Pacer::new(PACE);
+        let mut open: Vec<_> = (0..20).map(|_| begun(SwitchKind::Coordinated, 1_000)).collect();
+        for at in (1_100..).step_by(50).take(20) {
+            open.pop();
+            pacer.expect(open.iter());
+            pacer.changed(Instant(at));
+            assert_eq!(pacer.due().unwrap() <= Instant(at), open.is_empty(), "{at}");
+        }
+        pacer.expect([begun(SwitchKind::Coordinated, 2_060)].iter());
+        assert_eq!(pacer.due(), Some(Instant(3_100)), "the first one waits for 2 s at most");
+    }
+
+    #[test]
+    fn there_is_a_pause_between_restarts() {
+        let mut pacer = Pacer::new(PACE);
+        pacer.changed(Instant(1_000));
+        pacer.applied(Instant(1_040), Duration::ZERO);
+        assert_eq!(pacer.due(), None);
+        pacer.changed(Instant(1_100));
+        assert_eq!(pacer.due(), Some(Instant(2_040)));
+        pacer.changed(Instant(9_000));
+        pacer.applied(Instant(9_000), Duration::from_millis(2_500));
+        assert_eq!(pacer.due(), None);
+        pacer.changed(Instant(9_100));
+        assert_eq!(pacer.due(), Some(Instant(11_500)), "the service manager asks for more");
+    }
+
+    #[test]
+    fn a_change_without_a_restart_does_not_delay_the_next_one() {
+        let mut pacer = Pacer::new(PACE);
+        pacer.changed(Instant(1_000));
+        pacer.unchanged();
+        pacer.changed(Instant(1_100));
+        assert_eq!(pacer.due(), Some(Instant(1_130)));
+    }
+
+    #[test]
+    fn refused_changes_are_retried_with_growing_pauses() {
+        let mut pacer = Pacer::new(PACE);
+        pacer.changed(Instant(0));
+        let mut now = pacer.due().unwrap();
+        let mut pauses = Vec::new();
+        for _ in 0..9 {
+            pacer.refused(now);
+            let next = pacer.due().unwrap();
+            pauses.push(next.since(now) / 1_000);
+            now = next;
+        }
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
+    }
+
+    #[test]
+    fn a_new_change_after_refusals_is_tried_soon() {
+        let mut pacer = Pacer::new(PACE);
+        pacer.changed(Instant(0));
+        for _ in 0..9 {
+            pacer.refused(Instant(100_000));
+        }
+        pacer.changed(Instant(110_000));
+        assert_eq!(pacer.due(), Some(Instant(110_030)));
+        pacer.refused(Instant(110_030));
+        pacer.changed(Instant(110_040));
+        assert_eq!(pacer.due(), Some(Instant(111_030)), "but not without any pause");
+    }
+
+    #[test]
+    fn a_new_primary_does_not_wait_where_only_replicas_settle() {
+        let mut settling = Settling::new(Settle::Replicas, &PACE, Table::default());
+        assert!(settling.update(&table(&[("g", 1, 1, &[2])]), Instant(0)), "new");
+        assert!(!settling.update(&table(&[("g", 1, 1, &[])]), Instant(10)), "replicas");
+        assert_eq!(
+            (settling.is_holding(), settling.next_release()),
+            (true, Some(Instant(5_010)))
+        );
+        assert!(settling.update(&table(&[("g", 2, 2, &[])]), Instant(20)), "primary");
+        assert_eq!(settling.take(), &table(&[("g", 2, 2, &[])]));
+        assert_eq!((settling.is_holding(), settling.next_release()), (false, None));
+    }
+
+    #[test]
+    fn where_all_changes_settle_the_last_addresses_are_passed_on_after_settle_ms() {
+        let mut settling = Settling::new(Settle::All, &PACE, table(&[("g", 1, 1, &[2])]));
+        assert!(!settling.update(&table(&[("g", 2, 2, &[])]), Instant(1_000)));
+        assert!(
+            !settling.update(&table(&[("g", 2, 3, &[])]), Instant(3_000)),
+            "the same addresses"
+        );
+        assert_eq!(settling.next_release(), Some(Instant(6_000)));
+        assert!(
+            !settling.update(&table(&[("g", 2, 3, &[1])]), Instant(5_000)),
+            "other addresses"
+        );
+        assert!(!settling.release(Instant(9_999)));
+        assert!(settling.release(Instant(10_000)));
+        assert_eq!(settling.take(), &table(&[("g", 2, 3, &[1])]));
+    }
+
+    #[test]
+    fn an_unsettled_primary_is_applied_together_with_other_changes() {
+        let start = table(&[("a", 1, 1, &[2]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]);
+        let mut settling = Settling::new(Settle::All, &PACE, start);
+        assert!(!settling.update(
+            &table(&[("a", 1, 1, &[]), ("b", 5, 1, &[6]), ("c", 7, 1, &[8])]),
+            Instant(0)
+        ));
+        let now = table(&[("a", 1, 1, &[]), ("b", 6, 2, &[]), ("c", 7, 1, &[])]);
+        assert!(!settling.update(&now, Instant(4_000)));
+        assert!(settling.release(Instant(5_000)), "a has settled");
+        let taken = table(&[("a", 1, 1, &[]), ("b", 6, 2, &[]), ("c", 7, 1, &[8])]);
+        assert_eq!(settling.take(), &taken, "the replicas of c have not settled");
+        assert_eq!(settling.next_release(), Some(Instant(9_000)));
+        assert!(settling.release(Instant(9_000)));
+        assert_eq!(settling.take(), &now);
+    }
+
+    #[test]
+    fn addresses_that_change_back_are_no_change() {
+        let mut settling = Settling::new(Settle::All, &PACE, table(&[("g", 1, 1, &[2])]));
+        assert!(!settling.update(&table(&[("g", 1, 1, &[])]), Instant(0)));
+        assert!(!settling.update(&table(&[("g", 1, 1, &[2])]), Instant(100)));
+        assert_eq!(settling.next_release(), None);
+        assert!(!settling.release(Instant(99_000)));
+    }
+
+    #[test]
+    fn an_unstable_group_does_not_delay_others() {
+        let start = table(&[("a", 1, 1, &[2]), ("b", 5, 1, &[6])]);
+        let mut settling = Settling::new(Settle::All, &PACE, start);
+        settling.update(&table(&[("a", 2, 2, &[]), ("b", 5, 1, &[])]), Instant(0));
+        let mut flips = (500..5_000).step_by(500).enumerate();
+        assert!(flips.all(|(at, ms)| {
+            let b: &[u16] = if at % 2 == 0 { &[7] } else { &[] };
+            !settling.update(&table(&[("a", 2, 2, &[]), ("b", 5, 1, b)]), Instant(ms as u64))
+        }));
+        assert!(settling.release(Instant(5_000)));
+        assert_eq!(settling.take(), &table(&[("a", 2, 2, &[]), ("b", 5, 1, &[6])]));
+    }
+
+    #[test]
+    fn the_cluster_is_told_when_the_proxy_may_restart_again() {
+        let mut pacer = Pacer::new(PACE);
+        assert_eq!(pacer.rests_until(Instant(5)), None);
+        pacer.applied(Instant(1_000), Duration::from_millis(2_500));
+        assert_eq!(pacer.rests_until(Instant(1_000)), Some(Instant(3_500)));
+        assert_eq!(pacer.rests_until(Instant(3_500)), None);
+        pacer.applied(Instant(4_000), Duration::from_secs(60));
+        assert_eq!(pacer.rests_until(Instant(4_000)), Some(Instant(12_000)));
+    }
+}

@@ -1,0 +1,271 @@
+//! The configuration files of twemproxy and its forks: finds the servers and changes only their addresses, gives pools another
+//! ring ([`Shape`]), or reads whole pools ([`read_pools`]).
+//!
+//! ```text
+//! text --parse--> servers (pool, name, address, position in the text) --render with placements--> text
+//! ```
+//!
+//! All other bytes stay as they are, including comments, order and quotes.
+//! What does not live here: reading and writing the file, and choosing the addresses (`output`).
+
+mod edit;
+pub mod encoding;
+mod error;
+mod named;
+mod nested;
+mod pools;
+mod scan;
+mod server;
+mod shape;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::Address;
+use cfgserver_model::ring::unnamed;
+pub use error::TemplateError;
+pub use named::{DOMAIN, ServerNames, seen_by_proxy};
+pub use nested::sockets_with_mode;
+pub use pools::{FilePool, read_pools};
+use serde::{Deserialize, Serialize};
+pub use shape::{Shape, ShapeServer, is_same_ring};
+
+/// Which proxy reads the file. It decides about the form of the server lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ProxyKind {
+    /// twemproxy 0.5.0: `- host:port:weight name`.
+    Nutcracker,
+    /// BDRP's nutcracker 0.2.4: `- name`, and below it `ip:port:weight` of the primary and of its replicas. The proxy rewrites its
+    /// own file.
+    Bdrp,
+    /// NetEase's twemproxy: a list of groups, whose addresses the proxy asks of a Sentinel.
+    Netease,
+}
+
+impl ProxyKind {
+    /// Its name in configurations and reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Nutcracker => "nutcracker",
+            Self::Bdrp => "bdrp",
+            Self::Netease => "netease",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    pub pool: String,
+    /// Its name. For a server without one, the proxy places keys by the address, so that a new address would move the keys.
+    pub name: Option<String>,
+    /// `host:port`, or the path of a Unix socket. Empty for NetEase's proxy.
+    pub address: String,
+    pub weight: String,
+    /// `host:port` of the replicas that serve reads (BDRP only).
+    pub replicas: Vec<String>,
+    /// Number of its first line, from 1.
+    pub line: usize,
+    /// The server whose keys it shares.
+    pub part_of: Option<String>,
+}
+
+impl Server {
+    /// The IP address and port; `None` for a host name or the path of a socket.
+    pub fn primary(&self) -> Option<Address> {
+        server::parse_address(&self.address)
+    }
+
+    /// The replicas that have IP addresses.
+    pub fn replica_addresses(&self) -> Vec<Address> {
+        self.replicas
+            .iter()
+            .filter_map(|text| server::parse_address(text))
+            .collect()
+    }
+
+    /// Why the address of this server must not change; `None` if it may.
+    pub fn fixed_reason(&self) -> Option<String> {
+        let (address, name) = (&self.address, self.implied_name());
+        match (address.starts_with('/'), &self.name) {
+            (false, Some(_)) => None,
+            (true, Some(_)) => Some("a Unix socket cannot follow a group".to_owned()),
+            (true, None) => Some(format!(
+                "a Unix socket cannot follow a group (to replace it by host:port without moving its keys, add the name '{name}')"
+            )),
+            (false, None) => Some(format!(
+                "the server has no name, so that a new address would move its keys: add the name that the proxy uses now \
+                 ('{address}:{} {name}'), and give the group of '{name}' in [groups]",
+                self.weight
+            )),
+        }
+    }
+
+    /// The name that twemproxy uses to place the keys of a server without a name.
+    fn implied_name(&self) -> String {
+        unnamed(&self.address)
+    }
+
+    /// The name by which the proxy places the keys of this server.
+    pub fn ring_name(&self) -> String {
+        self.name.clone().unwrap_or_else(|| self.implied_name())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Placement {
+    pub primary: Address,
+    /// The replicas for reading (BDRP); `None` keeps those of the file.
+    pub replicas: Option<Vec<Address>>,
+}
+
+#[derive(Debug)]
+pub struct Template {
+    text: String,
+    encoding: encoding::Encoding,
+    kind: ProxyKind,
+    scan: scan::Scan,
+    servers: Vec<Server>,
+    /// The host names that stood in place of addresses.
+    names: Vec<String>,
+}
+
+impl Template {
+    /// Parses the content of a file in any encoding.
+    pub fn read(content: &[u8], kind: ProxyKind) -> Result<Self, TemplateError> {
+        scan::check_size(content.len())?;
+        let (text, encoding) = encoding::decode(content)?;
+        let (text, names) = match kind {
+            ProxyKind::Nutcracker => {
+                let with_addresses = named::with_addresses(&text);
+                (nested::flat(&with_addresses).into_owned(), named::names_in(&text))
+            }
+            ProxyKind::Bdrp | ProxyKind::Netease => (text, Vec::new()),
+        };
+        Ok(Self {
+            encoding,
+            names,
+            ..Self::parse(&text, kind)?
+        })
+    }
+
+    /// Parses a text. Refuses everything that [`Template::render`] could not edit safely, with its line.
+    pub fn parse(text: &str, kind: ProxyKind) -> Result<Self, TemplateError> {
+        Self::parse_servers(text, kind).map_err(|error| error.with_cause(text))
+    }
+
+    /// The content of the proxy's file with this text, and with names in place of addresses.
+    pub fn to_bytes(&self, text: &str, names: &ServerNames) -> Result<Vec<u8>, TemplateError> {
+        let template = Self::parse(&self.with_names(text, names)?, self.kind)?;
+        Ok(self.encoding.encode(&template.nested()?))
+    }
+
+    fn parse_servers(text: &str, kind: ProxyKind) -> Result<Self, TemplateError> {
+        let scan = scan::scan(text, kind)?;
+        let mut servers: Vec<Server> = Vec::with_capacity(scan.entries.len());
+        let mut lines: BTreeMap<(String, String), usize> = BTreeMap::new();
+        for entry in &scan.entries {
+            let mut server = server::read(entry, kind)?;
+            let end = entry.words.last().map_or(text.len(), |word| word.bytes.end);
+            server.part_of = nested::part_of(&text[end..]).filter(|_| kind == ProxyKind::Nutcracker);
+            if let Some(name) = server.name.clone() {
+                let pool = server.pool.clone();
+                let first = lines.insert((pool.clone(), name.clone()), server.line);
+                if let Some(first) = first {
+                    let fault = format!("server '{name}' is given twice in pool '{pool}', first on line {first}");
+                    return Err(TemplateError::new(server.line, fault));
+                }
+            }
+            servers.push(server);
+        }
+        Ok(Self {
+            text: text.to_owned(),
+            encoding: encoding::Encoding::default(),
+            kind,
+            scan,
+            servers,
+            names: Vec::new(),
+        })
+    }
+
+    /// The host names of agents that the proxy's file had in place of addresses.
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    /// A setting of a pool, such as `timeout`.
+    pub fn setting(&self, pool: &str, name: &str) -> Option<&str> {
+        let place = self.scan.pools.iter().find(|place| place.name == pool)?;
+        Some(place.settings.get(name)?.text.as_str())
+    }
+
+    /// The servers, in the order of the file.
+    pub fn servers(&self) -> &[Server] {
+        &self.servers
+    }
+
+    /// Likely reasons why the proxy refuses the file, with their lines: invisible characters and placeholders on lines
+    /// without a server, and pools without servers.
+    pub fn remarks(&self) -> Vec<(usize, String)> {
+        let servers: BTreeSet<usize> = self.servers.iter().map(|server| server.line).collect();
+        let others = (1..).zip(self.text.lines()).filter(|(line, _)| !servers.contains(line));
+        let overlooked = others.filter_map(|(line, text)| Some((line, error::overlooked(text)?)));
+        overlooked.chain(self.scan.empty_pools.iter().cloned()).collect()
+    }
+
+    /// Pools whose proxy moves keys by itself, with their lines and what to say of them.
+    pub fn ejecting_pools(&self) -> Vec<(usize, String)> {
+        let pools = read_pools(self.text.as_bytes()).unwrap_or_default();
+        let remark = |pool: &FilePool| Some((pool.line, format!("pool {} {}", pool.name, pool.ejects()?)));
+        pools.iter().filter_map(remark).collect()
+    }
+
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The text with new addresses for servers, by their index in [`Template::servers`]. An address that is the same in
+    /// another spelling stays. The result is parsed again, and refused if it has any other change.
+    pub fn render(&self, placements: &BTreeMap<usize, Placement>) -> Result<String, TemplateError> {
+        let mut edits = Vec::new();
+        for (index, placement) in placements {
+            let (Some(server), Some(entry)) = (self.servers.get(*index), self.scan.entries.get(*index)) else {
+                return Err(TemplateError::new(1, format!("there is no server number {index}")));
+            };
+            let fixed = |of: &str, reason: &str| Err(format!("the address of '{of}' cannot change: {reason}"));
+            let found = match (server.fixed_reason(), self.kind) {
+                (Some(reason), _) => fixed(&server.address, &reason),
+                (None, ProxyKind::Nutcracker) => Ok(edit::nutcracker(entry, server, placement).into_iter().collect()),
+                (None, ProxyKind::Bdrp) => edit::bdrp(&self.text, entry, server, placement),
+                (None, ProxyKind::Netease) => fixed(&server.ring_name(), "the proxy asks a Sentinel for it"),
+            };
+            edits.extend(found.map_err(|fault| TemplateError::new(server.line, fault))?);
+        }
+        let text = edit::apply(&self.text, edits);
+        self.verify(&text, placements)?;
+        self.read_again(text)
+    }
+
+    fn verify(&self, text: &str, placements: &BTreeMap<usize, Placement>) -> Result<(), TemplateError> {
+        let wrong = |line, what: &str| Err(TemplateError::changed(line, what));
+        let result = match Self::parse(text, self.kind) {
+            Ok(result) => result,
+            Err(error) => return wrong(error.line, &error.to_string()),
+        };
+        if result.scan.rest != self.scan.rest || result.servers.len() != self.servers.len() {
+            return wrong(1, "other lines than servers changed");
+        }
+        for (index, (before, after)) in self.servers.iter().zip(&result.servers).enumerate() {
+            let same_server = (&before.pool, &before.name, &before.weight) == (&after.pool, &after.name, &after.weight);
+            let placed = match placements.get(&index) {
+                None => (&before.address, &before.replicas) == (&after.address, &after.replicas),
+                Some(wanted) => edit::is_placed(before, after, wanted, self.kind),
+            };
+            if !same_server || !placed {
+                return wrong(after.line, &format!("server {index} of pool '{}'", after.pool));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! Starts and stops an agent: connects its tasks by a board, where they publish for each other, and writes its status.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tasks::Tasks;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info};
+
+use crate::deliver::{Delivery, DeliveryStatus};
+use crate::follow::{Connector, Follower, Permission, ProxyReport, Switching, report, sign_off};
+use crate::state::{cannot, read_status};
+use crate::status::{Status, WRITE_INTERVAL_MS, groups};
+use crate::{Config, FollowStatus, NeededGroups, Process, Proxy, ProxyOutput, SavedState, StateDir, Table};
+
+/// Shortest pause between two writes of the status.
+const STATUS_PAUSE: Duration = Duration::from_millis(25);
+/// Time limit for the delivery to stop, which also stops a proxy that the agent runs.
+const DELIVERY_STOP_LIMIT: Duration = Duration::from_millis(15_000);
+const STOP_LIMIT: Duration = Duration::from_millis(1_000);
+
+pub struct Agent {
+    delivery: Tasks,
+    /// Goes on until the proxy has ended, and ends before that is signed off.
+    reports: Tasks,
+    tasks: Tasks,
+    board: Arc<Board>,
+    /// Signs off a proxy that ends with the agent.
+    sign_off: Option<Connector>,
+}
+
+/// Locks the state directory and reads the saved state. Changes over to the configured cluster if it is another one.
+pub fn open_state(config: &Config) -> anyhow::Result<(StateDir, SavedState)> {
+    let dir = StateDir::open(&config.state_dir)?;
+    let mut saved = dir.load()?;
+    if let Some(cluster) = &config.cluster {
+        let before = saved.table.cluster.clone();
+        if saved.table.follow_cluster(cluster) {
+            info!(target: "cfgserver::agent", cluster, before, "following the configured cluster");
+            dir.save(&saved).map_err(cannot("write in", &config.state_dir))?;
+        }
+    }
+    Ok((dir, saved))
+}
+
+impl Agent {
+    pub async fn start(config: &Config, state: (StateDir, SavedState), clock: Clock) -> anyhow::Result<Self> {
+        let (dir, mut saved) = state;
+        // Replaces the status of the last run, which `agent status` would take for this one's. If that fails now, the
+        // status task logs it.
+        if matches!(read_status(&config.state_dir), Ok(Some(_))) {
+            let _ = dir.save_status(&first_status(config, clock));
+        }
+        let tasks = Tasks::default();
+        let output = ProxyOutput::open(config, clock, tasks.clone()).await?;
+        output.documents().for_each(|document| saved.table.runs_pool(document));
+        let delivery = tasks.child();
+        let dir = Arc::new(dir);
+        let board = Arc::new(Board::default());
+        board.needed.send_replace(output.needed());
+        board.table.send_replace(Arc::new(saved.table.clone()));
+        let status_writer = StatusWriter {
+            dir: dir.clone(),
+            first: first_status(config, clock),
+            needed: board.needed.subscribe(),
+            table: board.table.subscribe(),
+            following: board.following.subscribe(),
+            delivering: board.delivering.subscribe(),
+            clock,
+        };
+        let follower = Follower::new(config, dir, saved, board.clone(), clock);
+        let deliver = Delivery::new(config, board.clone(), clock).run(output, delivery.stopping());
+        let report = report(Connector::new(config), board.clone(), clock);
+        delivery.spawn("deliver", deliver);
+        let reports = tasks.child();
+        reports.spawn_until_stopped("report", report);
+        tasks.spawn_until_stopped("follow", follower.run());
+        tasks.spawn("status", status_writer.run(tasks.stopping()));
+        let ends_with_agent = |proxy: &Proxy| matches!(proxy.process, Process::Run(_));
+        let is_signed_off = config.proxy.as_ref().is_some_and(ends_with_agent);
+        Ok(Self {
+            delivery,
+            reports,
+            tasks,
+            board,
+            sign_off: is_signed_off.then(|| Connector::new(config)),
+        })
+    }
+
+    /// Stops the delivery first, so that the last status has the end of the proxy.
+    pub async fn stop(self) {
+        let last = self.board.report.borrow().clone();
+        self.delivery.shut_down(DELIVERY_STOP_LIMIT).await;
+        self.reports.shut_down(STOP_LIMIT).await;
+        if let (Some(connector), Some(last)) = (&self.sign_off, last) {
+            let following = self.board.following.borrow().clone();
+            sign_off(connector, &following, &last).await;
+        }
+        self.tasks.shut_down(STOP_LIMIT).await;
+        info!(target: "cfgserver::agent", "stopped");
+    }
+}
+
+fn first_status(config: &Config, clock: Clock) -> Status {
+    Status {
+        written: clock.wall(),
+        started: clock.wall(),
+        process_id: std::process::id(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        config: config.file.display().to_string(),
+        config_digest: config.digest(),
+        ..Status::default()
+    }
+}
+
+/// Writes the status whenever a part of it changes, and at least every [`WRITE_INTERVAL_MS`].
+struct StatusWriter {
+    dir: Arc<StateDir>,
+    first: Status,
+    needed: watch::Receiver<NeededGroups>,
+    table: watch::Receiver<Arc<Table>>,
+    following: watch::Receiver<FollowStatus>,
+    delivering: watch::Receiver<DeliveryStatus>,
+    clock: Clock,
+}
+
+impl StatusWriter {
+    async fn run(mut self, stop: CancellationToken) {
+        let mut known_fault = None;
+        loop {
+            let fault = self.write().err().map(|error| error.to_string());
+            if fault.is_some() && fault != known_fault {
+                error!(target: "cfgserver::agent", fault, "cannot write the status");
+            }
+            known_fault = fault;
+            tokio::time::sleep(STATUS_PAUSE).await;
+            if stop.is_cancelled() {
+                // Once more, with what the other tasks published when they stopped.
+                let _ = self.write();
+                return;
+            }
+            tokio::select! {
+                () = stop.cancelled() => {}
+                Ok(()) = self.needed.changed() => {}
+                Ok(()) = self.table.changed() => {}
+                Ok(()) = self.following.changed() => {}
+                Ok(()) = self.delivering.changed() => {}
+                () = tokio::time::sleep(Duration::from_millis(WRITE_INTERVAL_MS)) => {}
+            }
+        }
+    }
+
+    fn write(&mut self) -> std::io::Result<()> {
+        let table = self.table.borrow_and_update().clone();
+        let following = self.following.borrow_and_update().clone();
+        let names = self.needed.borrow_and_update().groups.clone();
+        let mut delivering = self.delivering.borrow_and_update().clone();
+        if delivering.seen.as_ref() != Some(&table) {
+            delivering.pending_since.get_or_insert(self.clock.wall());
+        }
+        let status = Status {
+            written: self.clock.wall(),
+            cluster: table.cluster.clone(),
+            groups: groups(&names, &table, &following),
+            following,
+            delivering,
+            ..self.first.clone()
+        };
+        self.dir.save_status(&status)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Board {
+    /// The groups and pools that the output needs.
+    pub needed: watch::Sender<NeededGroups>,
+    pub table: watch::Sender<Arc<Table>>,
+    pub following: watch::Sender<FollowStatus>,
+    /// Which primaries are about to be replaced.
+    pub switching: watch::Sender<Switching>,
+    /// What the proxy runs; `None`: there is no proxy yet.
+    pub report: watch::Sender<Option<ProxyReport>>,
+    /// Whether the cluster permits a restart for a planned change.
+    pub permission: watch::Sender<Permission>,
+    pub delivering: watch::Sender<DeliveryStatus>,
+}
+
+/// Publishes a value. Wakes the receivers only if it is another one than before.
+pub(super) fn publish<T: Clone + PartialEq>(sender: &watch::Sender<T>, value: &T) {
+    sender.send_if_modified(|published| {
+        let differs = *published != *value;
+        if differs {
+            published.clone_from(value);
+        }
+        differs
+    });
+}

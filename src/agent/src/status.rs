@@ -1,0 +1,347 @@
+//! The status of an agent: the JSON document that it writes, and the text that `agent status` prints.
+//!
+//! What does not live here: reading and writing the file (`state`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+use cfgserver_model::text::count_that;
+use cfgserver_model::{Revision, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::deliver::DeliveryStatus;
+use crate::state::text_of;
+use crate::{FollowStatus, Table};
+
+/// A running agent writes its status at least this often.
+pub const WRITE_INTERVAL_MS: u64 = 1_000;
+/// An agent whose status is older than this hangs.
+const STALE_MS: u64 = 5 * WRITE_INTERVAL_MS;
+/// The agent sends a request to its node twice a second. After this time without a reply, the addresses may be outdated.
+const SILENT_MS: u64 = 1_200;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Status {
+    pub written: Timestamp,
+    pub started: Timestamp,
+    pub process_id: u32,
+    pub version: String,
+    pub config: String,
+    /// Digest of the configuration that the agent runs with.
+    pub config_digest: String,
+    /// The configuration file has changed since. Set by `agent status`.
+    #[serde(skip)]
+    pub reconfigured: bool,
+    /// Id of the followed cluster.
+    pub cluster: Option<String>,
+    pub following: FollowStatus,
+    pub groups: BTreeMap<String, GroupStatus>,
+    /// Whether the proxy and the hook have the newest addresses.
+    pub delivering: DeliveryStatus,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupStatus {
+    /// Address of its primary; `None`: the group was never found.
+    pub primary: Option<String>,
+    /// Version of the group that this address comes from.
+    pub version: Revision,
+    /// Healthy replicas, if the proxy or the hook needs them.
+    pub replicas: Vec<String>,
+    /// When the agent learned of the last change of primary.
+    pub moved: Option<Timestamp>,
+    /// The cluster does not have this group.
+    pub missing: bool,
+}
+
+/// Collects what is known about these groups.
+pub fn groups(names: &BTreeSet<String>, table: &Table, following: &FollowStatus) -> BTreeMap<String, GroupStatus> {
+    let group = |name: &String| {
+        let route = table.routes.get(name);
+        let replicas = route.iter().flat_map(|route| &route.replicas);
+        let status = GroupStatus {
+            primary: route.map(|route| route.primary.to_string()),
+            version: route.map_or(0, |route| route.version),
+            replicas: replicas.map(ToString::to_string).collect(),
+            moved: following.moved.get(name).copied(),
+            missing: following.missing.contains(name),
+        };
+        (name.clone(), status)
+    };
+    names.iter().map(group).collect()
+}
+
+impl Status {
+    /// Why the agent is not up to date; empty if it is. `running`: its process runs.
+    pub fn faults(&self, running: bool, now: Timestamp) -> Vec<String> {
+        let mut faults = Vec::new();
+        let age_ms = now.0.saturating_sub(self.written.0);
+        if !running {
+            faults.push("the agent is not running".to_owned());
+        } else if age_ms > STALE_MS {
+            faults.push(format!("the agent has written no status for {}", duration(age_ms)));
+        }
+        if running && self.reconfigured {
+            faults.push(format!("{} has changed: restart the agent", self.config));
+        }
+        let following = &self.following;
+        let silent_ms = following.last_reply.map_or(0, |reply| now.0.saturating_sub(reply.0));
+        match &following.node {
+            None => faults.push("no node can be followed: using the last known addresses".to_owned()),
+            Some(node) if !following.in_contact => {
+                faults.push(format!("node {node} is not in contact with a leader"));
+            }
+            Some(node) if silent_ms > SILENT_MS => {
+                faults.push(format!("node {node} has not replied for {}", duration(silent_ms)));
+            }
+            Some(_) if !following.complete => faults.push("not all groups were looked up yet".to_owned()),
+            Some(_) => {}
+        }
+        if self.groups.is_empty() {
+            faults.push("no group is followed: no server in the proxy's file can follow one".to_owned());
+        }
+        for (name, group) in &self.groups {
+            match (group.missing, &group.primary) {
+                (true, _) => faults.push(format!("the cluster has no group {name}")),
+                (false, None) => faults.push(format!("group {name} was never found")),
+                (false, Some(_)) if following.behind.contains(name) => {
+                    faults.push(format!("the node has an older version of group {name} than the agent"));
+                }
+                (false, Some(_)) if following.contradicting.contains(name) => {
+                    faults.push(format!(
+                        "the node has another address for group {name} under the same version"
+                    ));
+                }
+                (false, Some(_)) => {}
+            }
+        }
+        if let Some(fault) = &following.save_fault {
+            faults.push(format!("the state cannot be saved: {fault}"));
+        }
+        self.delivery_faults(now, &mut faults);
+        faults
+    }
+
+    fn delivery_faults(&self, now: Timestamp, faults: &mut Vec<String>) {
+        let delivering = &self.delivering;
+        let output = &delivering.output;
+        if let Some(reason) = delivering.refused.as_ref().or(output.fault.as_ref()) {
+            faults.push(format!("not applied: {reason}"));
+        } else if !delivering.started {
+            faults.push("no addresses were applied yet".to_owned());
+        } else if let Some(since) = delivering.pending_since {
+            let age_ms = now.0.saturating_sub(since.0);
+            faults.push(format!("a change has been pending for {}", duration(age_ms)));
+        }
+        for (name, pool) in &output.pools {
+            match &pool.fault {
+                Some(fault) => faults.push(format!("pool {name} does not follow pool {}: {fault}", pool.follows)),
+                None if pool.waits => faults.push(format!(
+                    "a planned change of pool {name} waits until the cluster permits a restart of the proxy"
+                )),
+                None => {}
+            }
+        }
+        if let Some(fault) = &output.names_fault {
+            faults.push(format!(
+                "servers have addresses instead of names, and new primaries restart the proxy: {fault}"
+            ));
+        }
+        for server in &output.stuck {
+            faults.push(format!("{} keeps its address: {}", server.server, server.reason));
+        }
+        faults.extend(output.service_fault.clone());
+        if output.child.as_ref().is_some_and(|child| child.pid.is_none()) {
+            faults.push("the proxy is not running".to_owned());
+        }
+        if let Some(hook) = &output.hook {
+            match &hook.fault {
+                Some(fault) => faults.push(format!("the hook failed: {fault}")),
+                None if hook.pending => faults.push("the hook has not run for the newest change yet".to_owned()),
+                None => {}
+            }
+        }
+    }
+
+    /// The status as JSON, with the faults that follow from it now.
+    pub fn to_json(&self, running: bool, now: Timestamp) -> String {
+        #[derive(Serialize)]
+        struct Document<'s> {
+            running: bool,
+            /// Empty: the agent is up to date.
+            faults: Vec<String>,
+            #[serde(flatten)]
+            status: &'s Status,
+        }
+        let document = Document {
+            running,
+            faults: self.faults(running, now),
+            status: self,
+        };
+        text_of(&document).unwrap_or_default()
+    }
+
+    /// The status as text, with the faults that follow from it now.
+    pub fn to_text(&self, running: bool, now: Timestamp) -> String {
+        let mut text = String::new();
+        let ago = |then: Timestamp| format!("{} ago", duration(now.0.saturating_sub(then.0)));
+        let mut line = |name: &str, value: String| {
+            // Writing to a String cannot fail.
+            let _ = writeln!(text, "{name:<10} {value}");
+        };
+        let following = &self.following;
+        line(
+            "agent",
+            match running {
+                true => format!("running, process {}, started {}", self.process_id, ago(self.started)),
+                false => format!("not running, last status {}", ago(self.written)),
+            },
+        );
+        line("config", self.config.clone());
+        line(
+            "cluster",
+            self.cluster.clone().unwrap_or_else(|| "not known yet".to_owned()),
+        );
+        line(
+            "node",
+            match (&following.node, following.connected_at) {
+                (Some(node), Some(connected_at)) => {
+                    let contact = if following.in_contact {
+                        "in contact"
+                    } else {
+                        "NOT in contact"
+                    };
+                    format!("{node}, connected {}, {contact} with a leader", ago(connected_at))
+                }
+                _ => match following.last_reply {
+                    Some(reply) => format!("none, last reply {}", ago(reply)),
+                    None => "none".to_owned(),
+                },
+            },
+        );
+        for (node, fault) in &following.faults {
+            line("", format!("{node}: {} ({})", fault.reason, ago(fault.at)));
+        }
+        self.output_lines(&mut line, &ago);
+        text.push_str(&self.group_table(&ago));
+        let faults = self.faults(running, now);
+        match faults.as_slice() {
+            [] => text.push_str("up to date\n"),
+            faults => {
+                text.push_str("NOT up to date:\n");
+                for fault in faults {
+                    let _ = writeln!(text, "  {fault}");
+                }
+            }
+        }
+        text
+    }
+
+    fn output_lines(&self, line: &mut impl FnMut(&str, String), ago: &impl Fn(Timestamp) -> String) {
+        let output = &self.delivering.output;
+        let when = |then: Option<Timestamp>| then.map_or_else(|| "not yet".to_owned(), ago);
+        if let Some(file) = &output.file {
+            line("file", format!("{}, written {}", file.display(), when(output.written)));
+            let down = output
+                .proxy_down_ms
+                .map_or_else(String::new, |ms| format!(", took {ms} ms"));
+            line("restart", format!("{}{down}", when(output.restarted)));
+        }
+        if output.named > 0 {
+            let servers = count_that(output.named as u64, "server", ["follows", "follow"]);
+            line("names", format!("{servers} without a restart"));
+        }
+        if let [first, more @ ..] = output.other_ports.as_slice() {
+            let more = match more.len() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            let why = "instances have different ports, and a primary with another one restarts the proxy";
+            line("names", format!("{first}{more}: {why}"));
+        }
+        if let Some(child) = &output.child {
+            let process = match (child.pid, child.started) {
+                (Some(pid), Some(started)) => format!("process {pid}, started {}", ago(started)),
+                (Some(pid), None) => format!("process {pid}"),
+                (None, _) => "not running".to_owned(),
+            };
+            let last_exit = child
+                .last_exit
+                .as_ref()
+                .map_or_else(String::new, |exit| format!(", last exit: {exit}"));
+            let restarts = child.restarts;
+            line(
+                "proxy",
+                format!("{process}, {restarts} restarts after an exit{last_exit}"),
+            );
+        }
+        if let Some(hook) = &output.hook {
+            let pending = if hook.pending { ", a change is pending" } else { "" };
+            line("hook", format!("succeeded {}{pending}", when(hook.last_success)));
+        }
+        for (name, pool) in &output.pools {
+            let runs = pool
+                .runs
+                .map_or_else(|| "none yet".to_owned(), |version| version.to_string());
+            let versions = format!("version {runs} of {}", pool.newest);
+            line(
+                "pool",
+                format!("{name} follows pool {} of the cluster, {versions}", pool.follows),
+            );
+        }
+        for (pool, fault) in &self.following.pool_faults {
+            line("", format!("pool {pool}: the node does not send its topology: {fault}"));
+        }
+        for server in &output.unfollowed {
+            line("", format!("{} is not followed: {}", server.server, server.reason));
+        }
+        if let Some(since) = self.delivering.pending_since {
+            line("pending", format!("a change, {}", ago(since)));
+        }
+    }
+
+    fn group_table(&self, ago: &impl Fn(Timestamp) -> String) -> String {
+        let head = ["group", "primary", "version", "moved", "replicas"].map(str::to_owned);
+        let mut rows = vec![head];
+        for (name, group) in &self.groups {
+            let primary = group.primary.clone().unwrap_or_else(|| "unknown".to_owned());
+            let missing = if group.missing { " (not in the cluster)" } else { "" };
+            rows.push([
+                name.clone(),
+                format!("{primary}{missing}"),
+                group.version.to_string(),
+                group.moved.map_or_else(|| "-".to_owned(), ago),
+                group.replicas.join(" "),
+            ]);
+        }
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        let widths: Vec<usize> = (0..5).map(width).collect();
+        let mut text = String::new();
+        for row in &rows {
+            let cells: Vec<String> = row
+                .iter()
+                .zip(&widths)
+                .map(|(cell, width)| format!("{cell:<width$}"))
+                .collect();
+            text.push_str(cells.join("  ").trim_end());
+            text.push('\n');
+        }
+        text
+    }
+}
+
+/// A duration in its two largest units.
+fn duration(ms: u64) -> String {
+    let s = ms / 1_000;
+    match s {
+        0 => format!("{ms} ms"),
+        1..60 => format!("{s} s"),
+        60..3_600 => format!("{} min {} s", s / 60, s % 60),
+        3_600..86_400 => format!("{} h {} min", s / 3_600, s % 3_600 / 60),
+        _ => format!("{} d {} h", s / 86_400, s % 86_400 / 3_600),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

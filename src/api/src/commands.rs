@@ -1,0 +1,68 @@
+//! What a request of a client means: `(Session, View, args) -> Effect`, one file per request family.
+//!
+//! ```text
+//! args -> TABLE (name, arity) -> family -> Effect
+//! ```
+//!
+//! A request reads a [`View`](crate::view::View) of the node and changes only its [`Session`]. Everything else that it
+//! does is in its [`Effect`], which the server carries out.
+//! What does not live here: the socket, the queue of a subscriber, Raft.
+
+mod access;
+mod acl;
+mod author;
+mod awaited;
+mod backup;
+mod balance;
+mod cfg;
+mod changes;
+mod client;
+mod command;
+mod command_docs;
+mod config;
+mod connection;
+mod debug;
+mod dispatch;
+mod effect;
+mod explain;
+mod fleet;
+mod groups;
+mod history;
+mod info;
+mod inherited;
+mod joined;
+mod keeper;
+mod last_lookup;
+mod lost;
+mod maintenance;
+mod metrics;
+mod near_replicas;
+mod node;
+mod old_proxy;
+mod pools;
+mod proxies;
+mod publish;
+mod pubsub;
+mod reads;
+mod redis_cluster;
+mod redis_settings;
+mod region;
+mod replica;
+mod sent_addresses;
+mod sentinel_read;
+mod sentinel_write;
+mod session;
+mod settings;
+mod spec;
+mod status;
+mod table;
+mod topology;
+
+pub use awaited::{Awaited, awaited};
+pub use dispatch::{dispatch, refusal};
+pub use effect::{Effect, Held, Local, RANDOM_BYTES, Render, RenderRandom, Survey};
+pub use metrics::prepare_metrics;
+pub use session::Session;
+pub use spec::{Changes, ChannelArguments, Spec, is_replicated};
+pub use status::sample_load;
+pub use table::table;

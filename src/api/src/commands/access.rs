@@ -1,0 +1,251 @@
+//! What the user of a connection may do: checked for every request, before anything of it is carried out.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cfgserver_model::Instant;
+use cfgserver_model::access::{CommandKind, Denial, Facts, Login, Reason, Subject, User, Users, Vocabulary};
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::spec::{self, CATEGORIES, Changes, Spec};
+use crate::commands::{Effect, Local, Session};
+use crate::view::{ListenerMode, View};
+
+/// The user of one connection, and what was found out about it.
+#[derive(Debug, Default)]
+pub(super) struct Access {
+    login: Login,
+    /// The users that the rest follows from.
+    users: Option<Arc<Users>>,
+    /// Commands that may be sent whatever their arguments are. Most clients send only two or three.
+    allowed: Vec<&'static Spec>,
+    /// The operator and the reason for the changes that follow, as CFG BY names them.
+    operator: (Arc<str>, Arc<str>),
+    /// The reason that the present request names itself; empty for none.
+    reason: Arc<str>,
+}
+
+/// Why a request is not allowed.
+pub(super) enum Forbidden {
+    /// The reply that says why.
+    Refused(Reply),
+    /// The user may not do this: the reason, and the command or channel.
+    Denied(Reason, Bytes),
+    /// The user was deleted: so the connection ends.
+    Ended,
+}
+
+impl Access {
+    /// CFG BY.
+    pub(super) fn named(&mut self, operator: &str, reason: &str) {
+        self.operator = (operator.into(), reason.into());
+    }
+
+    /// The present request names its own reason, which counts for no later one.
+    pub(super) fn because(&mut self, reason: &str) {
+        self.reason = reason.into();
+    }
+
+    pub(super) fn forget_reason(&mut self) {
+        if !self.reason.is_empty() {
+            self.reason = Arc::default();
+        }
+    }
+
+    /// The operator and the reason that CFG BY has named, or the reason of the present request.
+    pub(super) fn operator(&self) -> (Arc<str>, Arc<str>) {
+        let (operator, reason) = self.operator.clone();
+        match self.reason.is_empty() {
+            true => (operator, reason),
+            false => (operator, self.reason.clone()),
+        }
+    }
+
+    /// Takes over changes of the users.
+    fn update(&mut self, view: &View<'_>) {
+        let users = view.state.users();
+        let is_current = self.users.as_ref().is_some_and(|known| Arc::ptr_eq(known, users));
+        if is_current && !matches!(self.login, Login::Unsettled) {
+            return;
+        }
+        self.users = Some(users.clone());
+        self.allowed.clear();
+        // Before the node has caught up, a password may be missing from its state. One that is there is asked for.
+        let is_early = !view.node.ready && users.default_user().is_open();
+        if !(is_early && matches!(self.login, Login::Unsettled)) {
+            self.login = std::mem::take(&mut self.login).after(users);
+        }
+    }
+}
+
+impl Session {
+    /// As which user the connection acts; `None` on the port for old proxies, where no client logs in.
+    pub fn login(&self) -> Option<&Login> {
+        (self.listener_mode() != ListenerMode::LegacyProxy).then_some(&self.access.login)
+    }
+
+    pub(super) fn user_name(&self) -> &str {
+        self.access.login.user_name()
+    }
+
+    /// Acts as another user from now on.
+    pub(super) fn log_in(&mut self, login: Login) {
+        self.access.login = login;
+        self.access.allowed.clear();
+    }
+
+    /// Whether the user may send this request, and whether this connection may.
+    pub(super) fn permit(&mut self, view: &View<'_>, spec: &'static Spec, args: &[Bytes]) -> Result<(), Forbidden> {
+        if self.listener_mode() == ListenerMode::LegacyProxy {
+            // No client can log in there.
+            let is_secret = spec.is_private && !view.state.users().is_empty();
+            return if is_secret {
+                Err(Forbidden::Refused(errors::questions_only(&view.node.listen)))
+            } else {
+                Ok(())
+            };
+        }
+        self.access.update(view);
+        if !self.access.allowed.iter().any(|known| std::ptr::eq(*known, spec)) {
+            let users = view.state.users();
+            let user = match &self.access.login {
+                Login::Required if spec.needs_no_login() => return Ok(()),
+                Login::Required => return Err(Forbidden::Refused(Reply::error(errors::LOGIN_REQUIRED))),
+                Login::Unsettled => Some(users.default_user().as_ref()),
+                Login::User(identity) => identity.user(users),
+                Login::Deleted => None,
+            };
+            let user = user.ok_or(Forbidden::Ended)?;
+            check(user, spec, args).map_err(|(reason, object)| Forbidden::Denied(reason, object))?;
+            if !spec.names_channels() && check(user, spec, &[]).is_ok() {
+                self.access.allowed.push(spec);
+            }
+        }
+        if view.node.protected {
+            self.permit_from_afar(view, spec, args)?;
+        }
+        Ok(())
+    }
+
+    /// `--protected yes`: clients on other machines only read until they have proved that they know a password.
+    fn permit_from_afar(&self, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<(), Forbidden> {
+        let changes = matches!((spec.changes)(args), Changes::Node | Changes::Cluster);
+        let is_secret = spec.is_private && !view.state.users().is_empty();
+        if !(changes || is_secret) || !self.is_afar() {
+            return Ok(());
+        }
+        Err(Forbidden::Refused(Reply::error(errors::PROTECTED)))
+    }
+
+    /// Whether the client is on another machine, and has not proved that it knows a password.
+    pub(super) fn is_afar(&self) -> bool {
+        // A node may listen only at an address that others reach: then its own machine comes from the same one.
+        let is_here = |ip: IpAddr| ip.is_loopback() || ip_of(self.local()) == Some(ip);
+        !self.access.login.is_proved() && !self.peer_ip().is_some_and(is_here)
+    }
+
+    /// The IP address of the client.
+    pub(super) fn peer_ip(&self) -> Option<IpAddr> {
+        ip_of(self.peer())
+    }
+
+    /// Clients with the same value may read the same.
+    pub fn audience(&self) -> (String, bool) {
+        // Replies on the port for old proxies name no users.
+        let user = self.login().map_or("", Login::user_name);
+        (user.to_owned(), self.is_afar())
+    }
+
+    /// A session of the same client, for what the node asks on its behalf.
+    #[must_use]
+    pub fn deputy(&self, now: Instant) -> Self {
+        let mut deputy = Self::new(
+            self.listener_mode(),
+            self.id,
+            self.peer().to_owned(),
+            String::new(),
+            now,
+        );
+        deputy.access.login = self.access.login.clone();
+        deputy
+    }
+
+    /// What follows from a request that is not allowed.
+    pub(super) fn refuse(&mut self, view: &View<'_>, spec: &'static Spec, forbidden: Forbidden) -> Effect {
+        match forbidden {
+            Forbidden::Refused(reply) => Effect::Reply(reply),
+            Forbidden::Ended => Effect::Drop,
+            Forbidden::Denied(reason, object) => {
+                self.note(spec, view.now);
+                let reply = match reason {
+                    Reason::Channel => Reply::error(errors::CHANNEL_DENIED),
+                    Reason::Command | Reason::Login => errors::command_denied(spec.name),
+                };
+                self.denied(view, reason, &object, self.user_name().as_bytes(), reply)
+            }
+        }
+    }
+
+    /// Has a denial logged, then answers.
+    pub(super) fn denied(&self, view: &View<'_>, reason: Reason, object: &[u8], user: &[u8], reply: Reply) -> Effect {
+        let client = self.list_line(view.now).trim_end().to_owned();
+        let denial = Denial::new(reason, object, user, client);
+        Effect::then(Local::Denied(Box::new(denial)), Effect::Reply(reply))
+    }
+}
+
+fn ip_of(address: &str) -> Option<IpAddr> {
+    let address = address.parse::<SocketAddr>().ok()?;
+    Some(address.ip().to_canonical())
+}
+
+/// Whether a user may send this request; else the reason, and the command or channel that it is about.
+pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<(), (Reason, Bytes)> {
+    if spec.needs_no_login() {
+        return Ok(());
+    }
+    let mut categories = spec.categories();
+    if let Some((container, _)) = spec.name.split_once('|') {
+        let container = spec::by_full_name(container.as_bytes());
+        categories.extend(container.map(Spec::categories).unwrap_or_default());
+    }
+    let (channels, patterns) = spec.channels(args);
+    let subject = Subject {
+        command: Facts {
+            name: spec.name,
+            categories: &categories,
+        },
+        argument: args.get(1).filter(|_| spec.subcommands.is_empty()),
+        channels,
+        patterns,
+    };
+    user.check(&subject).map_err(|(reason, index)| {
+        let object = match reason {
+            Reason::Channel => channels.iter().chain(patterns).nth(index).cloned(),
+            Reason::Command | Reason::Login => None,
+        };
+        (reason, object.unwrap_or(Bytes::from_static(spec.name.as_bytes())))
+    })
+}
+
+/// The commands of this version, for the rules of ACL SETUSER.
+pub(super) struct ThisVersion;
+
+impl Vocabulary for ThisVersion {
+    fn command(&self, name: &str) -> Option<CommandKind> {
+        let spec = spec::by_full_name(name.as_bytes())?;
+        Some(if spec.name.contains('|') {
+            CommandKind::Subcommand
+        } else if spec.subcommands.is_empty() {
+            CommandKind::Plain
+        } else {
+            CommandKind::Container
+        })
+    }
+
+    fn has_category(&self, name: &str) -> bool {
+        CATEGORIES.iter().any(|category| category[1..] == *name)
+    }
+}

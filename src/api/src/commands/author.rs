@@ -1,0 +1,59 @@
+//! CFG BY: names the operator for the changes that follow on a connection.
+
+use bytes::Bytes;
+use cfgserver_model::Author;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// Longest name of an operator, in bytes.
+const NAME_BYTES_MAX: usize = 128;
+/// Longest reason, in bytes.
+const REASON_BYTES_MAX: usize = 512;
+
+/// `CFG BY name [REASON text]`
+pub(super) fn by(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let name = plain_text(&args[2], NAME_BYTES_MAX).ok_or(Reply::error(errors::INVALID_OPERATOR))?;
+    let reason = match &args[3..] {
+        [] => "",
+        [word, text] if word.eq_ignore_ascii_case(b"reason") => parse_reason(text)?,
+        _ => return Err(errors::subcommand_shape("CFG", &args[1])),
+    };
+    session.access.named(name, reason);
+    Ok(Effect::Reply(Reply::OK))
+}
+
+/// The text behind REASON.
+pub(super) fn parse_reason(text: &[u8]) -> Result<&str, Reply> {
+    plain_text(text, REASON_BYTES_MAX).ok_or(Reply::error(errors::INVALID_REASON))
+}
+
+/// The text behind the word REASON, which was the last one taken from `words`.
+pub(super) fn next_reason(words: &mut std::slice::Iter<'_, Bytes>) -> Result<String, Reply> {
+    let text = words.next().ok_or(Reply::error(errors::INVALID_REASON))?;
+    Ok(parse_reason(text)?.to_owned())
+}
+
+/// A text that fits into one line of a log.
+fn plain_text(text: &[u8], bytes_max: usize) -> Option<&str> {
+    let text = std::str::from_utf8(text).ok()?;
+    (text.len() <= bytes_max && !text.contains(char::is_control)).then_some(text)
+}
+
+impl Session {
+    /// By whom the changes are that this connection asks for.
+    pub fn author(&self) -> Author {
+        let client = self
+            .peer_ip()
+            .map_or_else(|| self.peer().to_owned(), |ip| ip.to_string());
+        let (operator, reason) = self.access.operator();
+        Author {
+            operator,
+            user: self.user_name().into(),
+            client: client.into(),
+            reason,
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! CFG BACKUP: the whole state as a file.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::backup::Backup;
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+pub(super) fn backup(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    // The passwords of the Redis instances are in it.
+    if session.is_afar() {
+        return Err(Reply::error(errors::BACKUP_NEEDS_USER));
+    }
+    Ok(Effect::Survey(Box::new(|view: &View<'_>| {
+        match Backup::write(&view.state, view.times.wall) {
+            Some(file) => Reply::bulk(file),
+            None => Reply::error(errors::NO_CLUSTER),
+        }
+    })))
+}

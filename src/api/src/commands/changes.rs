@@ -1,0 +1,286 @@
+//! CFG CHANGES, CFG DRAIN and CFG UNDRAIN: planned work.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_leader::planned_work::{DrainRequest, PlannedRequest, PlannedStatus};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Age, PlannedWork, RedisCluster, Timestamp, parse_time};
+use cfgserver_state::sentinel::errors;
+use cfgserver_state::{Command, MembersChange, PlannedWorkChange, RedisClusterChange};
+
+use crate::commands::author::next_reason;
+use crate::commands::redis_cluster::cluster_named;
+use crate::commands::sentinel_read::{group_named, known_group};
+use crate::commands::sentinel_write::{ask_leader, write};
+use crate::commands::spec::Changes;
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// Most hosts of one request, and most proxies that it ignores.
+const HOSTS_MAX: usize = 1_000;
+
+/// Only the switch changes anything.
+pub(super) fn changes(args: &[Bytes]) -> Changes {
+    let words: [&[u8]; 3] = [b"pause", b"resume", b"cancel"];
+    let is_switch = |word: &Bytes| words.iter().any(|known| word.eq_ignore_ascii_case(known));
+    if args.get(2).is_some_and(is_switch) {
+        Changes::Cluster
+    } else {
+        Changes::Nothing
+    }
+}
+
+/// `[[JSON] [<group>]|PAUSE [FOR <time>]|RESUME [<group>]|CANCEL <group>]`
+pub(super) fn planned(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let words: Vec<Vec<u8>> = args[2..].iter().map(|word| word.to_ascii_lowercase()).collect();
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    let named = args[2..].last().and_then(|name| cluster_named(view, name));
+    if let Some(effect) = named.and_then(|cluster| of_redis_cluster(session, view, cluster, &words)) {
+        return effect;
+    }
+    match words.as_slice() {
+        [] => Ok(list(view, None, in_lines)),
+        [b"pause"] => Ok(switch(PlannedWork::Paused)),
+        [b"pause", b"for", time] => {
+            let ms = parse_time_word(time)?;
+            Ok(switch(PlannedWork::paused_for(Some(ms), view.times.wall)))
+        }
+        [b"resume"] => known_user(session).map(|()| switch(PlannedWork::On)),
+        [b"resume", _] => members(session, view, whole_group(view, &args[3]), MembersChange::Resume),
+        [b"cancel", _] => cancel(session, view, &args[3]),
+        [b"json"] => Ok(list(view, None, as_json)),
+        [b"json", _] => of_group(view, &args[3], as_json),
+        [_] => of_group(view, &args[2], in_detail),
+        _ => Err(errors::subcommand_shape("CFG", &args[1])),
+    }
+}
+
+/// A length of time such as `30m`.
+pub(super) fn parse_time_word(word: &[u8]) -> Result<Age, Reply> {
+    let ms = std::str::from_utf8(word).ok().and_then(parse_time);
+    ms.ok_or(Reply::error(errors::INVALID_TIME))
+}
+
+fn of_group(view: &View<'_>, name: &[u8], show: Show) -> Result<Effect, Reply> {
+    // A group that is on its way out of another one has no instances of its own yet.
+    let before = || view.state.group_before_split(std::str::from_utf8(name).ok()?).cloned();
+    let group = group_named(view, name).or_else(before);
+    let group = group.ok_or(Reply::error(errors::NO_SUCH_MASTER))?;
+    let hosts = group.members.keys().map(|address| address.ip.to_string());
+    Ok(list(view, Some((group.name.to_string(), hosts.collect())), show))
+}
+
+/// The same requests with the name of a Redis Cluster; `None` if the last word is no name.
+fn of_redis_cluster(
+    session: &Session,
+    view: &View<'_>,
+    cluster: &RedisCluster,
+    words: &[&[u8]],
+) -> Option<Result<Effect, Reply>> {
+    let change = |change| {
+        let name = cluster.name.clone();
+        known_user(session).map(|()| write(Write::Command(Command::RedisCluster { name, change })))
+    };
+    let only = || {
+        Some((
+            cluster.name.to_string(),
+            cluster.nodes.values().map(|node| node.address.ip.to_string()).collect(),
+        ))
+    };
+    Some(match words {
+        [b"pause" | b"resume" | b"json"] => return None,
+        [b"resume", _] => change(RedisClusterChange::Resume),
+        [b"cancel", _] => change(RedisClusterChange::Cancel),
+        [b"json", _] => Ok(list(view, only(), as_json)),
+        [_] => Ok(list(view, only(), in_lines)),
+        _ => return None,
+    })
+}
+
+/// The name of the group that a group is still a part of, or else its own: lists show both.
+fn whole_group<'a>(view: &'a View<'_>, name: &'a [u8]) -> &'a [u8] {
+    let before = std::str::from_utf8(name)
+        .ok()
+        .and_then(|name| view.state.group_before_split(name));
+    before.map_or(name, |group| group.name.as_str().as_bytes())
+}
+
+/// Ends what is under way in a group. After a split has parted it, an `OK` would say that it is one again.
+fn cancel(session: &Session, view: &View<'_>, name: &[u8]) -> Result<Effect, Reply> {
+    let host = std::str::from_utf8(name)
+        .ok()
+        .and_then(|name| name.parse::<IpAddr>().ok());
+    if host.is_some_and(|host| view.state.drain(host.to_canonical()).is_some()) {
+        return Err(errors::drains_end_otherwise(name));
+    }
+    let whole = whole_group(view, name);
+    let parts = view
+        .state
+        .splits()
+        .filter(|(_, _, split)| split.is_pending() && split.from.as_str().as_bytes() == whole);
+    if whole != name && parts.count() > 1 {
+        return Err(errors::is_one_of_several_parts(name, whole));
+    }
+    match group_named(view, whole) {
+        Some(group) if view.state.is_only_parted(&group) => Err(Reply::error(errors::HALVES_HAVE_PARTED)),
+        _ => members(session, view, whole, MembersChange::Cancel),
+    }
+}
+
+/// Changes of the instances of one group.
+fn members(session: &Session, view: &View<'_>, name: &[u8], change: MembersChange) -> Result<Effect, Reply> {
+    known_user(session)?;
+    let group = known_group(view, name)?.id;
+    Ok(self::change(PlannedWorkChange::Members { group, change }))
+}
+
+/// Planned work takes primaries away and restarts proxies: from another machine only a client that has proved that it knows a
+/// password may ask for it. Anyone may pause it.
+pub(super) fn known_user(session: &Session) -> Result<(), Reply> {
+    match session.is_afar() {
+        false => Ok(()),
+        true => Err(Reply::error(errors::PLANNED_WORK_NEEDS_USER)),
+    }
+}
+
+/// Asks the leader for planned work. The reason that the request names stands in the history.
+pub(super) fn ask_for(session: &mut Session, request: PlannedRequest) -> Effect {
+    session.access.because(request.reason());
+    ask_leader(Write::Planned(Box::new(request)))
+}
+
+fn switch(planned_work: PlannedWork) -> Effect {
+    change(PlannedWorkChange::Switch(planned_work))
+}
+
+pub(super) fn change(change: PlannedWorkChange) -> Effect {
+    write(Write::Command(Command::Planned { change }))
+}
+
+/// How planned work is shown at a moment.
+type Show = fn(&PlannedStatus, Timestamp) -> Reply;
+
+fn in_lines(status: &PlannedStatus, wall: Timestamp) -> Reply {
+    Reply::Array(status.lines(wall).into_iter().map(Reply::bulk).collect())
+}
+
+fn in_detail(status: &PlannedStatus, wall: Timestamp) -> Reply {
+    match status.groups.as_slice() {
+        [one] if status.drains.is_empty() => Reply::Array(one.details().into_iter().map(Reply::bulk).collect()),
+        _ => in_lines(status, wall),
+    }
+}
+
+fn as_json(status: &PlannedStatus, _: Timestamp) -> Reply {
+    // Nothing in it can fail to be written.
+    Reply::bulk(serde_json::to_string(status).unwrap_or_default())
+}
+
+/// Planned work as the leader sees it; without a leader, as this node has it on record. `of` is a name with its hosts.
+fn list(view: &View<'_>, of: Option<(String, BTreeSet<String>)>, show: Show) -> Effect {
+    let wall = view.times.wall;
+    let recorded = PlannedStatus::recorded(&view.state, wall);
+    let (name, hosts) = of.unzip();
+    let only = move |mut status: PlannedStatus| {
+        status
+            .drains
+            .retain(|row| hosts.as_ref().is_none_or(|hosts| hosts.contains(&row.host)));
+        status
+            .groups
+            .retain(|row| name.as_ref().is_none_or(|name| row.group == *name));
+        status
+            .redis_clusters
+            .retain(|row| name.as_ref().is_none_or(|name| row.name == *name));
+        show(&status, wall)
+    };
+    // Only the leader knows whether all nodes have forgotten one that was replaced.
+    let has_retired = view
+        .state
+        .redis_clusters()
+        .any(|cluster| !cluster.work.retired.is_empty());
+    if view.node.leader.is_none() || recorded.is_done() && !has_retired {
+        return Effect::Reply(only(recorded));
+    }
+    Effect::Write {
+        write: Write::Planned(Box::new(PlannedRequest::Status)),
+        render: Box::new(move |result| {
+            let told = match &result {
+                Ok(WriteReply::Told(lines)) => serde_json::from_str(&lines.concat()).ok(),
+                _ => None,
+            };
+            only(told.unwrap_or(recorded))
+        }),
+    }
+}
+
+/// `<host> [<host> ...] FOR <time> [REASON <text>] [PARTLY] [FULL-COPIES] [ALLOW-WRITE-LOSS] [IGNORE-PROXY <address> ...]
+/// [CHECK]`
+pub(super) fn drain(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let request = parse_drain(view, &args[2..])?;
+    known_user(session)?;
+    Ok(ask_for(session, PlannedRequest::Drain(request)))
+}
+
+fn parse_drain(view: &View<'_>, words: &[Bytes]) -> Result<DrainRequest, Reply> {
+    let shape = || errors::subcommand_shape("CFG", b"DRAIN");
+    let mut request = DrainRequest::default();
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        match word.to_ascii_lowercase().as_slice() {
+            b"for" => request.for_ms = parse_time_word(words.next().map(Bytes::as_ref).unwrap_or_default())?,
+            b"reason" => request.reason = next_reason(&mut words)?,
+            b"partly" => request.partly = true,
+            b"full-copies" => request.full_copies = true,
+            b"allow-write-loss" => request.write_loss = true,
+            b"ignore-proxy" => {
+                let proxy = words.next().and_then(|word| String::from_utf8(word.to_vec()).ok());
+                request.ignored_proxies.insert(proxy.ok_or_else(shape)?);
+            }
+            b"check" => request.check = true,
+            _ => request.hosts.extend(hosts(view, word)?),
+        }
+    }
+    let is_too_much = request.hosts.len() > HOSTS_MAX || request.ignored_proxies.len() > HOSTS_MAX;
+    if request.hosts.is_empty() || request.for_ms == 0 || is_too_much {
+        return Err(shape());
+    }
+    Ok(request)
+}
+
+/// The IP addresses of a host: of an IP address itself, or of the instances with that host name.
+pub(super) fn hosts(view: &View<'_>, word: &[u8]) -> Result<BTreeSet<IpAddr>, Reply> {
+    let word = std::str::from_utf8(word).unwrap_or_default();
+    if let Ok(ip) = word.parse::<IpAddr>() {
+        return Ok(BTreeSet::from([ip.to_canonical()]));
+    }
+    let named = view.state.groups().flat_map(|group| group.hosts.iter());
+    let named = named.filter(|(_, host)| host.as_str().eq_ignore_ascii_case(word));
+    let hosts: BTreeSet<IpAddr> = named.map(|(address, _)| address.ip).collect();
+    if hosts.is_empty() {
+        return Err(errors::no_such_host(word.as_bytes()));
+    }
+    Ok(hosts)
+}
+
+/// `<host> [FORGET]`
+pub(super) fn undrain(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let is_forgotten = match &args[3..] {
+        [] => false,
+        [word] if word.eq_ignore_ascii_case(b"forget") => true,
+        _ => return Err(errors::subcommand_shape("CFG", &args[1])),
+    };
+    let hosts = known_user(session).and_then(|()| hosts(view, &args[2]))?;
+    let Some(host) = hosts.into_iter().find(|host| view.state.drain(*host).is_some()) else {
+        // It may have ended by itself.
+        return Ok(Effect::Reply(Reply::OK));
+    };
+    let on = None;
+    Ok(change(if is_forgotten {
+        PlannedWorkChange::ForgetDrain { host, on }
+    } else {
+        PlannedWorkChange::EndDrain { host, on }
+    }))
+}

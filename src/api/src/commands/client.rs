@@ -1,0 +1,180 @@
+//! CLIENT: the connections of this node, their names, and how they are served.
+
+pub(super) mod kill;
+mod rows;
+pub(super) mod tracking;
+
+use bytes::Bytes;
+use cfgserver_model::Age;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+use rows::{Kind, Row};
+
+use crate::commands::connection::client_name;
+use crate::commands::session::Answers;
+use crate::commands::{Effect, Held, Local, Session};
+use crate::view::View;
+
+/// Longest name of a client or of its library, in bytes.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// Why a text cannot stand in CLIENT LIST.
+pub(super) enum TextFault {
+    /// A space, a control character or beyond ASCII.
+    Character,
+    TooLong,
+}
+
+/// A text without spaces and special characters, as names in CLIENT LIST must be.
+pub(super) fn plain_text(text: &[u8]) -> Result<String, TextFault> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(TextFault::TooLong);
+    }
+    if !text.iter().all(u8::is_ascii_graphic) {
+        return Err(TextFault::Character);
+    }
+    Ok(String::from_utf8_lossy(text).into_owned())
+}
+
+/// An integer as Redis reads one: no plus sign, no leading zeros, no spaces.
+pub(super) fn parse_integer(text: &[u8]) -> Option<i64> {
+    let text = std::str::from_utf8(text).ok()?;
+    let number: i64 = text.parse().ok()?;
+    (number.to_string() == text).then_some(number)
+}
+
+/// The same for a number that is not negative, and fits into its type.
+pub(super) fn parse_unsigned<T: TryFrom<i64>>(text: &[u8]) -> Option<T> {
+    T::try_from(parse_integer(text)?).ok()
+}
+
+pub(super) fn id(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::Reply(Reply::Integer(session.id as i64)))
+}
+
+pub(super) fn get_name(session: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    let name = &session.name;
+    Ok(Effect::Reply(if name.is_empty() {
+        Reply::Null
+    } else {
+        Reply::bulk(name)
+    }))
+}
+
+pub(super) fn set_name(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    session.name = client_name(&args[2])?;
+    Ok(Effect::Reply(Reply::OK))
+}
+
+pub(super) fn set_info(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let (option, field) = match args[2].to_ascii_lowercase().as_slice() {
+        b"lib-name" => ("lib-name", &mut session.library_name),
+        b"lib-ver" => ("lib-ver", &mut session.library_version),
+        _ => return Err(errors::client_info_option(&args[2])),
+    };
+    *field = plain_text(&args[3]).map_err(|fault| match fault {
+        TextFault::Character => errors::client_info_value(option),
+        TextFault::TooLong => Reply::error(errors::CLIENT_TEXT_TOO_LONG),
+    })?;
+    Ok(Effect::Reply(Reply::OK))
+}
+
+pub(super) fn info(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::Reply(Reply::Verbatim(Bytes::from(session.list_line(view.now)))))
+}
+
+pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let wanted = parse_filter(&args[2..])?;
+    let lines = view.clients.list();
+    let chosen: String = lines.split_inclusive('\n').filter(|line| wanted.takes(line)).collect();
+    Ok(Effect::Reply(Reply::Verbatim(Bytes::from(chosen))))
+}
+
+/// Which connections CLIENT LIST shows.
+enum Filter {
+    All,
+    Kind(Kind),
+    Ids(Vec<i64>),
+}
+
+impl Filter {
+    fn takes(&self, line: &str) -> bool {
+        let row = Row::parse(line);
+        match self {
+            Self::All => true,
+            Self::Kind(kind) => row.kind() == *kind,
+            Self::Ids(ids) => i64::try_from(row.id).is_ok_and(|id| ids.contains(&id)),
+        }
+    }
+}
+
+fn parse_filter(options: &[Bytes]) -> Result<Filter, Reply> {
+    let [option, values @ ..] = options else {
+        return Ok(Filter::All);
+    };
+    match (option.to_ascii_lowercase().as_slice(), values) {
+        (b"type", [name]) => Kind::parse(name).map(Filter::Kind),
+        (b"id", [_, ..]) => {
+            let ids: Option<Vec<_>> = values.iter().map(|id| parse_integer(id)).collect();
+            let ids = ids.filter(|ids| ids.iter().all(|id| *id > 0));
+            ids.map(Filter::Ids).ok_or(Reply::error(errors::INVALID_CLIENT_ID))
+        }
+        _ => Err(Reply::error(errors::SYNTAX)),
+    }
+}
+
+pub(super) fn no_evict(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    session.no_evict = match args[2].to_ascii_lowercase().as_slice() {
+        b"on" => true,
+        b"off" => false,
+        _ => return Err(Reply::error(errors::SYNTAX)),
+    };
+    Ok(Effect::Reply(Reply::OK))
+}
+
+pub(super) fn reply(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    session.answers = match args[2].to_ascii_lowercase().as_slice() {
+        b"on" => Answers::On,
+        b"off" => Answers::Off,
+        b"skip" if session.answers == Answers::Off => Answers::Off,
+        b"skip" => Answers::SkipNext,
+        _ => return Err(Reply::error(errors::SYNTAX)),
+    };
+    Ok(Effect::Reply(match session.answers {
+        Answers::On => Reply::OK,
+        _ => Reply::NOTHING,
+    }))
+}
+
+pub(super) fn pause(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let held = match args.get(3).map(|mode| mode.to_ascii_lowercase()).as_deref() {
+        None | Some(b"all") if args.len() <= 4 => Held::All,
+        Some(b"write") if args.len() == 4 => Held::Publish,
+        _ if args.len() > 4 => return Err(errors::subcommand_shape("CLIENT", &args[1])),
+        _ => return Err(Reply::error(errors::PAUSE_MODE)),
+    };
+    let timeout = parse_integer(&args[2]).ok_or(Reply::error(errors::TIMEOUT_NOT_AN_INTEGER))?;
+    let timeout_ms = Age::try_from(timeout).map_err(|_| Reply::error(errors::TIMEOUT_NEGATIVE))?;
+    let until = view.now.plus(timeout_ms);
+    Ok(Effect::done(Local::Pause { until, held }))
+}
+
+pub(super) fn unpause(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::done(Local::Unpause))
+}
+
+/// No request here blocks, so there is never a client to unblock.
+pub(super) fn unblock(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::Reply(match args {
+        [_, subcommand, _, _, _, ..] => errors::subcommand_shape("CLIENT", subcommand),
+        [_, _, _, reason]
+            if ![&b"timeout"[..], b"error"]
+                .iter()
+                .any(|known| reason.eq_ignore_ascii_case(known)) =>
+        {
+            Reply::error(errors::UNBLOCK_REASON)
+        }
+        [_, _, id, ..] if parse_integer(id).is_none() => Reply::error(errors::NOT_AN_INTEGER),
+        _ => Reply::Integer(0),
+    }))
+}

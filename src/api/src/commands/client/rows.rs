@@ -1,0 +1,78 @@
+//! Reads the rows of CLIENT LIST, to find the connections that a filter matches.
+
+use cfgserver_model::resp::{ClientLine, Reply};
+use cfgserver_state::sentinel::errors;
+
+/// The fields that filters compare.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Row<'a> {
+    pub(super) id: u64,
+    /// Address of the client: `ip:port`.
+    pub(super) address: &'a str,
+    /// Address of the listener: `ip:port`.
+    pub(super) local: &'a str,
+    /// As which user it acts.
+    pub(super) user: &'a str,
+    flags: &'a str,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Normal,
+    /// It subscribes.
+    Subscriber,
+    /// Another node, shown as Redis shows a replica.
+    Peer,
+    /// No connection is of this type.
+    Master,
+}
+
+impl Kind {
+    pub(super) fn parse(name: &[u8]) -> Result<Self, Reply> {
+        Ok(match name.to_ascii_lowercase().as_slice() {
+            b"normal" => Self::Normal,
+            b"pubsub" => Self::Subscriber,
+            b"replica" | b"slave" => Self::Peer,
+            b"master" => Self::Master,
+            _ => return Err(errors::client_type(name)),
+        })
+    }
+}
+
+impl<'a> Row<'a> {
+    pub(super) fn parse(line: &'a str) -> Self {
+        let line = ClientLine(line);
+        let field = |key| line.field(key).unwrap_or_default();
+        Self {
+            id: field("id").parse().unwrap_or_default(),
+            address: field("addr"),
+            local: field("laddr"),
+            user: field("user"),
+            flags: field("flags"),
+        }
+    }
+
+    pub(super) fn kind(&self) -> Kind {
+        if self.flags.contains('S') {
+            Kind::Peer
+        } else if self.flags.contains('P') {
+            Kind::Subscriber
+        } else {
+            Kind::Normal
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_is_read_back_whatever_the_client_calls_itself() {
+        let row = Row::parse("id=7 addr=1.2.3.4:5 laddr=1.2.3.4:26379 fd=-1 name=flags=P age=0 flags=t db=0");
+        assert_eq!((row.id, row.address, row.local), (7, "1.2.3.4:5", "1.2.3.4:26379"));
+        assert_eq!(row.kind(), Kind::Normal);
+        assert_eq!(Row::parse("id=8 flags=Pt").kind(), Kind::Subscriber);
+        assert_eq!(Row::parse("id=9 flags=S").kind(), Kind::Peer);
+    }
+}

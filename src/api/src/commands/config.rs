@@ -1,0 +1,168 @@
+//! SENTINEL CONFIG: settings that are not of one group.
+//!
+//! Whether host names are resolved and announced holds for the whole cluster. The announced address belongs to one
+//! node, and the other nodes know it. The log level belongs to one node alone.
+
+use bytes::Bytes;
+use cfgserver_leader::messages::Write;
+use cfgserver_model::resp::{Reply, glob_matches};
+use cfgserver_model::runtime_settings::{LogWord, RuntimeSetting};
+use cfgserver_state::sentinel::errors;
+use cfgserver_state::{Command, SharedSetting};
+
+use crate::commands::client::parse_unsigned;
+use crate::commands::sentinel_write::{plain, write};
+use crate::commands::spec::Changes;
+use crate::commands::{Effect, Local, Session};
+use crate::view::View;
+
+/// Longest host that is announced, in bytes.
+const HOST_BYTES_MAX: usize = 255;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Parameter {
+    ResolveHostnames,
+    AnnounceHostnames,
+    AnnounceIp,
+    AnnouncePort,
+    SentinelUser,
+    SentinelPass,
+    LogLevel,
+}
+
+/// The parameters, in Sentinel's order.
+const PARAMETERS: [(&str, Parameter); 7] = [
+    ("resolve-hostnames", Parameter::ResolveHostnames),
+    ("announce-hostnames", Parameter::AnnounceHostnames),
+    ("announce-ip", Parameter::AnnounceIp),
+    ("announce-port", Parameter::AnnouncePort),
+    ("sentinel-user", Parameter::SentinelUser),
+    ("sentinel-pass", Parameter::SentinelPass),
+    ("loglevel", Parameter::LogLevel),
+];
+
+impl Parameter {
+    fn parse(name: &[u8]) -> Option<Self> {
+        let mut parameters = PARAMETERS.into_iter();
+        let found = parameters.find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
+        found.map(|(_, parameter)| parameter)
+    }
+}
+
+pub(super) fn config(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
+        (b"get", patterns) => Ok(Effect::Reply(get(view, patterns))),
+        (b"set", [_, _, ..]) => set(view, args),
+        _ => Err(Reply::error(errors::CONFIG_SHAPE)),
+    }
+}
+
+/// What CONFIG changes: GET nothing.
+pub(super) fn changes(args: &[Bytes]) -> Changes {
+    let is_log_level = |pair: &[Bytes]| Parameter::parse(&pair[0]) == Some(Parameter::LogLevel);
+    match args {
+        [_, _, word, pairs @ ..] if word.eq_ignore_ascii_case(b"set") => {
+            if pairs.chunks(2).all(is_log_level) {
+                Changes::Node
+            } else {
+                Changes::Cluster
+            }
+        }
+        _ => Changes::Nothing,
+    }
+}
+
+/// Pattern by pattern, each parameter once.
+fn get(view: &View<'_>, patterns: &[Bytes]) -> Reply {
+    let mut found = Vec::new();
+    for pattern in patterns {
+        let pattern = pattern.to_ascii_lowercase();
+        for named in PARAMETERS {
+            if glob_matches(&pattern, named.0.as_bytes()) && !found.contains(&named) {
+                found.push(named);
+            }
+        }
+    }
+    let found = found.into_iter();
+    Reply::map_of_texts(found.map(|(name, parameter)| (name, value(view, parameter))))
+}
+
+fn value(view: &View<'_>, parameter: Parameter) -> String {
+    let yes_no = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
+    let shared = &view.state.header().shared;
+    let announced = shared.announced.get(&view.node.id);
+    match parameter {
+        Parameter::ResolveHostnames => yes_no(shared.resolve_hostnames),
+        Parameter::AnnounceHostnames => yes_no(shared.announce_hostnames),
+        Parameter::AnnounceIp => announced.map(|announced| announced.host.clone()).unwrap_or_default(),
+        Parameter::AnnouncePort => announced.map_or(0, |announced| announced.port).to_string(),
+        Parameter::SentinelUser | Parameter::SentinelPass => String::new(),
+        Parameter::LogLevel => view.runtime_settings.log.as_str().to_owned(),
+    }
+}
+
+/// All or nothing.
+fn set(view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let (settings, log) = parse_set(view, args)?;
+    let then = if settings.is_empty() {
+        Effect::Reply(Reply::OK)
+    } else {
+        write(Write::Command(Command::Share { settings }))
+    };
+    Ok(match log {
+        Some(word) => Effect::then(Local::Configure(vec![RuntimeSetting::Log(word)]), then),
+        None => then,
+    })
+}
+
+fn parse_set(view: &View<'_>, args: &[Bytes]) -> Result<(Vec<SharedSetting>, Option<LogWord>), Reply> {
+    const FIRST_PARAMETER: usize = 3;
+    plain(args, "CONFIG SET")?;
+    let (mut settings, mut log, mut seen) = (Vec::new(), None, Vec::new());
+    for pair in args[FIRST_PARAMETER..].chunks(2) {
+        let name = &pair[0];
+        let parameter = Parameter::parse(name).ok_or_else(|| errors::config_argument(name))?;
+        if seen.contains(&parameter) {
+            return Err(errors::config_duplicate(name));
+        }
+        seen.push(parameter);
+        let value = pair.get(1).ok_or_else(|| errors::config_missing(name))?;
+        let wrong = || errors::config_value(value, name);
+        let node = view.node.id;
+        settings.push(match parameter {
+            Parameter::ResolveHostnames => SharedSetting::ResolveHostnames(yes_no(value).ok_or_else(wrong)?),
+            Parameter::AnnounceHostnames => SharedSetting::AnnounceHostnames(yes_no(value).ok_or_else(wrong)?),
+            Parameter::AnnounceIp => {
+                let host = host(value).ok_or_else(wrong)?;
+                SharedSetting::AnnounceHost { node, host }
+            }
+            Parameter::AnnouncePort => {
+                let port = parse_unsigned(value).ok_or_else(wrong)?;
+                SharedSetting::AnnouncePort { node, port }
+            }
+            Parameter::SentinelUser | Parameter::SentinelPass => {
+                return Err(Reply::error(errors::CONFIG_NO_USER_OF_NODES));
+            }
+            Parameter::LogLevel => {
+                log = Some(LogWord::parse(value).ok_or_else(wrong)?);
+                continue;
+            }
+        });
+    }
+    Ok((settings, log))
+}
+
+fn yes_no(value: &[u8]) -> Option<bool> {
+    match value.to_ascii_lowercase().as_slice() {
+        b"yes" => Some(true),
+        b"no" => Some(false),
+        _ => None,
+    }
+}
+
+/// A host as it can stand in a reply that others cut at spaces and commas; empty for none of its own.
+fn host(value: &[u8]) -> Option<String> {
+    let fits = |byte: &u8| byte.is_ascii_graphic() && *byte != b',';
+    let good = value.len() <= HOST_BYTES_MAX && value.iter().all(fits);
+    good.then(|| String::from_utf8_lossy(value).into_owned())
+}

@@ -1,0 +1,132 @@
+//! From a request to its effect.
+
+use bytes::Bytes;
+use cfgserver_model::resp::{Protocol, Reply, Request};
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::access::Forbidden;
+use crate::commands::sentinel_read::group_answering;
+use crate::commands::spec::{Changes, Run};
+use crate::commands::{Effect, Session, Spec, spec};
+use crate::view::{ListenerMode, View};
+
+/// Prefix of the requests between nodes, which have connections of their own.
+const PEER_PREFIX: &[u8] = b"RAFT.";
+
+/// Decides what a request wants done.
+///
+/// The events up to the view's revision must have been delivered to the session before.
+pub fn dispatch(session: &mut Session, view: &View<'_>, request: &Request) -> Effect {
+    let answered = session.begin_request();
+    let effect = match admit(session, view, &request.0) {
+        Ok(spec) => {
+            session.note(spec, view.now);
+            let only_answers = session.listener_mode() == ListenerMode::LegacyProxy;
+            if only_answers && (spec.changes)(&request.0) == Changes::Cluster {
+                // Whatever it would reply: an error for some names would tell which users there are.
+                Effect::Reply(errors::questions_only(&view.node.listen))
+            } else {
+                let effect = run(session, view, spec, &request.0).unwrap_or_else(Effect::Reply);
+                // Checked here too, so that no row of the table can be forgotten.
+                match effect.changes_something() && only_answers {
+                    true => Effect::Reply(errors::questions_only(&view.node.listen)),
+                    false => effect,
+                }
+            }
+        }
+        Err(Refusal::Said(refusal)) => Effect::Reply(refusal),
+        Err(Refusal::Forbidden(spec, forbidden)) => session.refuse(view, spec, forbidden),
+        Err(Refusal::UsersUnknown(Changes::Cluster)) if view.node.leader.is_none() => {
+            Effect::Reply(Reply::error(errors::NO_LEADER))
+        }
+        Err(Refusal::Loading | Refusal::UsersUnknown(_)) => Effect::Reply(Reply::error(errors::LOADING)),
+    };
+    if answered || session.answers_now() {
+        effect
+    } else {
+        effect.unanswered()
+    }
+}
+
+/// The refusal if the user of a connection may not send this request. Unlike that of [`dispatch`], it leaves no trace among
+/// the denials: the node asks for more than the client did.
+pub fn refusal(session: &mut Session, view: &View<'_>, request: &Request) -> Option<Reply> {
+    match admit(session, view, &request.0) {
+        Err(Refusal::Forbidden(spec, _)) => Some(errors::command_denied(spec.name)),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+/// Carries out a request. The addresses that it sends are registered here, so that no request can forget that.
+fn run(session: &mut Session, view: &View<'_>, spec: &Spec, args: &[Bytes]) -> Result<Effect, Reply> {
+    match spec.run {
+        Run::Plain(run) => run(session, view, args),
+        Run::Lookup(run) => {
+            let name = args.get(2).map(Bytes::as_ref).unwrap_or_default();
+            let group = group_answering(view, name);
+            match &group {
+                Some(group) => session.looked_up(view, group),
+                None => session.told.looked_up_in_vain(&view.state, name),
+            }
+            Ok(Effect::Reply(run(session, view, group.as_deref())))
+        }
+        Run::List(_, run) => {
+            if let Some(kind) = spec.list_kind(args) {
+                session.told.asked_for_list(kind);
+                // A node that has not caught up refuses it.
+                if view.node.answers() {
+                    session.told.listed(&view.state);
+                }
+            }
+            run(session, view, args)
+        }
+    }
+}
+
+/// Why a request is not carried out.
+pub(super) enum Refusal {
+    /// This error says it.
+    Said(Reply),
+    /// The node has not caught up with its cluster.
+    Loading,
+    /// So it does not know either which users may change this.
+    UsersUnknown(Changes),
+    /// The user may not send it.
+    Forbidden(&'static Spec, Forbidden),
+}
+
+/// The row of the request, or why it is not carried out.
+pub(super) fn admit(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<&'static Spec, Refusal> {
+    let name = args.first().map(Bytes::as_ref).unwrap_or_default();
+    if let Some(prefix) = name.get(..PEER_PREFIX.len())
+        && prefix.eq_ignore_ascii_case(PEER_PREFIX)
+    {
+        return Err(Refusal::Said(match session.listener_mode() {
+            ListenerMode::Default | ListenerMode::StrictSentinel => Reply::error(errors::PEERS_ONLY),
+            ListenerMode::LegacyProxy => errors::questions_only(&view.node.listen),
+        }));
+    }
+    let spec = spec::find(args, session.last_row()).map_err(Refusal::Said)?;
+    session
+        .permit(view, spec, args)
+        .map_err(|forbidden| Refusal::Forbidden(spec, forbidden))?;
+    if session.protocol() == Protocol::Resp2 && session.subscribed() && !spec.while_subscribed {
+        return Err(Refusal::Said(errors::only_while_subscribed(spec.name)));
+    }
+    if !view.node.answers() && !spec.may_run_early {
+        return Err(Refusal::Loading);
+    }
+    if !view.node.ready && session.login().is_some() {
+        let changes = (spec.changes)(args);
+        let needs_users = match changes {
+            Changes::Nothing => false,
+            // A node without a cluster has no users to learn of.
+            Changes::Node => view.state.header().cluster.is_some(),
+            Changes::Login | Changes::Cluster => true,
+        };
+        if needs_users {
+            return Err(Refusal::UsersUnknown(changes));
+        }
+    }
+    Ok(spec)
+}

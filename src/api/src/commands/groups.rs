@@ -1,0 +1,35 @@
+//! CFG GROUPS: what is configured, and where the instances are.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Group, Timestamp, settings};
+
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// A map per group. Settings have the names and the form that SENTINEL SET takes.
+pub(super) fn groups(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    let now = view.times.wall;
+    let entries = view.state.groups_by_name().map(|group| entry(group, now));
+    Ok(Effect::Reply(Reply::Array(entries.collect())))
+}
+
+fn entry(group: &Group, now: Timestamp) -> Reply {
+    let replicas: Vec<String> = group.replicas().map(|(address, _)| address.to_string()).collect();
+    let host = group.hosts.get(&group.primary);
+    let mut fields = vec![
+        ("name", group.name.to_string()),
+        ("ip", group.primary.ip.to_string()),
+        ("port", group.primary.port.to_string()),
+        ("replicas", replicas.join(",")),
+        ("version", group.version.to_string()),
+    ];
+    for row in settings::TABLE {
+        if row.name == settings::FAILOVER.name {
+            // Not a setting, but clients that read by position expect it here.
+            fields.push(("host-name", host.map(ToString::to_string).unwrap_or_default()));
+        }
+        fields.push((row.name, (row.value)(&group.config, now).to_string()));
+    }
+    Reply::map_of_texts(fields)
+}

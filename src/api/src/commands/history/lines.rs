@@ -1,0 +1,167 @@
+//! The history as people read it: one line for equal changes.
+
+use std::sync::Arc;
+
+use cfgserver_model::Revision;
+use cfgserver_model::text::{self, count, span};
+use cfgserver_state::{
+    ChangeKind, Changed, ChangedValue, Happened, HistoryRecord, ObjectKind, SwitchKind, Switched, TimedValue,
+};
+
+/// Objects that are named where there are more.
+const NAMES_SHOWN: usize = 2;
+
+/// The lines of one record. `full`: with every name.
+pub(super) fn of(revision: Revision, record: &HistoryRecord, is_misdated: bool, full: bool) -> Vec<String> {
+    let (date, time) = record.dated().date_and_time();
+    let mark = if is_misdated { "  (the clock was wrong)" } else { "" };
+    let by = record.by.as_ref().map_or_else(String::new, |by| match &*by.reason {
+        "" => format!("  ({by})"),
+        reason => format!("  ({by}, \"{reason}\")"),
+    });
+    let texts = match &record.what {
+        Happened::Changed(changed) => changes(changed, full),
+        Happened::Switched(switched) => vec![switch(switched)],
+    };
+    let line = |text: String| format!("{revision}  {date} {time}  {text}{by}{mark}");
+    texts.into_iter().map(line).collect()
+}
+
+fn changes(changed: &Changed, full: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut values = changed.values.as_slice();
+    while let Some(first) = values.first() {
+        // Each new group has other instances.
+        let is_like_first = |value: &ChangedValue| {
+            let is_added = |value: &ChangedValue| value.before.is_none();
+            let is_whole = value.option.is_empty() && first.option.is_empty();
+            is_whole && value.kind == first.kind && is_added(value) == is_added(first)
+        };
+        let alike = values.iter().take_while(|value| is_like_first(value)).count();
+        let alike = if full { 1 } else { alike.max(1) };
+        let (together, rest) = values.split_at(alike);
+        let names: Vec<&Arc<str>> = together.iter().flat_map(|value| &value.names).collect();
+        lines.push(change(first, &names, full));
+        values = rest;
+    }
+    if changed.left_out > 0 {
+        lines.push(format!(
+            "~ and {} more, too many to keep",
+            count(changed.left_out, "change")
+        ));
+    }
+    lines
+}
+
+/// `~ orders-17: quorum 2 -> 3`, or `~ 30 groups: quorum 2 -> 3 (orders-1, orders-2 and 28 more)`
+fn change(value: &ChangedValue, names: &[&Arc<str>], full: bool) -> String {
+    let is_whole = value.change_kind() == ChangeKind::Object;
+    let mark = match (&value.before, &value.after) {
+        (None, Some(_)) if is_whole => '+',
+        (Some(_), None) if is_whole => '-',
+        _ => '~',
+    };
+    let subject = match (names, value.kind) {
+        ([_], ObjectKind::Defaults | ObjectKind::Cluster) => value.kind.noun().to_owned(),
+        ([name], ObjectKind::Node) => name.to_string(),
+        ([name], kind) => format!("{} {name}", kind.noun()),
+        (names, kind) => count(names.len() as u64, kind.noun()),
+    };
+    let what = what(value);
+    let shown = match names {
+        [_] => return format!("{mark} {subject}: {what}"),
+        names if full => names,
+        names => &names[..NAMES_SHOWN.min(names.len())],
+    };
+    let named: Vec<&str> = shown.iter().map(|name| &***name).collect();
+    let named = match names.len() - shown.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    };
+    if is_whole {
+        format!("{mark} {subject}: {named}")
+    } else {
+        format!("{mark} {subject}: {what} ({named})")
+    }
+}
+
+fn what(value: &ChangedValue) -> String {
+    let option = &value.option;
+    let texts = (
+        value.before.as_deref().map(readable),
+        value.after.as_deref().map(readable),
+    );
+    match (texts, value.change_kind()) {
+        ((Some(text), None) | (None, Some(text)), ChangeKind::Object) => text,
+        ((None, _), ChangeKind::Reset) => "reset".to_owned(),
+        ((Some(gone), _), ChangeKind::Reset) => format!("reset, forgot {gone}"),
+        ((Some(before), Some(after)), _) if before == after => format!("{option} changed"),
+        ((Some(before), Some(after)), _) => format!("{option} {before} -> {after}"),
+        ((Some(before), None), _) => format!("{option} {before} -> (none)"),
+        ((None, Some(after)), _) => format!("{option} (none) -> {after}"),
+        ((None, None), _) => format!("{option} changed"),
+    }
+}
+
+/// The value with a date in place of a Unix time: `until 2026-03-14 06:00:00 UTC`.
+fn readable(value: &str) -> String {
+    let Some(TimedValue { head, until, tail }) = TimedValue::parse(value) else {
+        return value.to_owned();
+    };
+    let (date, time) = until.date_and_time();
+    format!("{head}{date} {time} UTC{tail}")
+}
+
+fn switch(switched: &Switched) -> String {
+    let Switched {
+        group,
+        kind,
+        from,
+        to,
+        outage_ms,
+        opened_ms,
+        promoted_ms,
+        followed_ms,
+        left_behind,
+        lost,
+        fault,
+    } = switched;
+    let (switched_kind, kind) = (kind, kind.word());
+    if let Some(fault) = fault {
+        let after = promoted_ms.map_or_else(String::new, |ms| format!(" after {}", span(ms)));
+        return format!("! group {group}: {from} was not replaced ({kind}), given up{after}: {fault}");
+    }
+    let lost = lost.as_ref().map(|lost| text::lost(&lost.loss));
+    if *switched_kind == SwitchKind::Stray {
+        let lost = lost.unwrap_or_default();
+        return format!("~ group {group}: {from} was a primary as well, and follows again: {lost}");
+    }
+    let to = to.map_or_else(String::new, |to| to.to_string());
+    let phases = [
+        outage_ms.map(|ms| format!("out for {}", span(ms))),
+        opened_ms.map(|ms| format!("opened after {}", span(ms))),
+        promoted_ms.map(|ms| format!("promoted after {}", span(ms))),
+        followed_ms.map(|ms| format!("replicas followed after {}", span(ms))),
+        (*left_behind > 0).then(|| format!("{} did not follow in time", count(*left_behind, "replica"))),
+        lost,
+    ];
+    let phases: Vec<String> = phases.into_iter().flatten().collect();
+    let phases = match phases.is_empty() {
+        true => String::new(),
+        false => format!(": {}", phases.join(", ")),
+    };
+    format!("~ group {group}: {from} -> {to} ({kind}){phases}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unix_times_become_dates() {
+        assert_eq!(readable("until 1773468000"), "until 2026-03-14 06:00:00 UTC");
+        for text in ["until 2026-03-14 06:00:00 UTC", "off \"until 6 o'clock\"", "3000"] {
+            assert_eq!(readable(text), text);
+        }
+    }
+}

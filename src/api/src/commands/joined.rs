@@ -1,0 +1,52 @@
+//! CFG JOINED: how joined pools are, and orders about them.
+
+use bytes::Bytes;
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_model::parse_time;
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::resp::Reply;
+use cfgserver_relay::{JoinedAction, JoinedRequest};
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::changes::{ask_for, known_user};
+use crate::commands::spec::Changes;
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+const CHECK_MS: u64 = 60_000;
+const CHECK_MS_MAX: u64 = 3_600_000;
+
+/// Only a word behind the name changes anything.
+pub(super) fn changes(args: &[Bytes]) -> Changes {
+    if args.len() > 3 {
+        Changes::Cluster
+    } else {
+        Changes::Nothing
+    }
+}
+
+/// `[<name> [COMPARE|BIG|FILL <pool>|CHECK [<time>]]]`
+pub(super) fn joined(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let pool = |name: &Bytes| PoolName::new(name).map_err(errors::refused);
+    let verb = args.get(3).map(|verb| verb.to_ascii_lowercase());
+    let action = match (verb.as_deref(), args.get(4..).unwrap_or_default()) {
+        (None, _) => JoinedAction::Show,
+        (Some(b"compare"), []) => JoinedAction::Compare,
+        (Some(b"big"), []) => JoinedAction::Big,
+        (Some(b"fill"), [filled]) => JoinedAction::Fill(pool(filled)?),
+        (Some(b"check"), []) => JoinedAction::Check(CHECK_MS),
+        (Some(b"check"), [time]) => {
+            let ms = std::str::from_utf8(time)
+                .ok()
+                .and_then(parse_time)
+                .filter(|ms| *ms <= CHECK_MS_MAX);
+            JoinedAction::Check(ms.ok_or_else(|| errors::refused("a check takes a time such as 60s, and at most 1h"))?)
+        }
+        _ => return Err(errors::subcommand_shape("CFG", b"JOINED")),
+    };
+    if action != JoinedAction::Show {
+        known_user(session)?;
+    }
+    let name = args.get(2).map(pool).transpose()?;
+    Ok(ask_for(session, PlannedRequest::Joined(JoinedRequest { name, action })))
+}

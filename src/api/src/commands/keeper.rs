@@ -1,0 +1,57 @@
+//! CFG KEEPER: which groups a keeper follows, and how it is.
+
+use bytes::Bytes;
+use cfgserver_leader::messages::Write;
+use cfgserver_model::Address;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::keepers::{KeeperReport, KeeperRequest, KeptGroups};
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::sentinel_write::{ask_leader, write};
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// `GROUPS <ip:port> SINCE <digest>|REPORT <document>|LIST`
+pub(super) fn keeper(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    if let [verb] = &args[2..]
+        && verb.eq_ignore_ascii_case(b"list")
+    {
+        return Ok(ask_leader(Write::Keeper(Box::new(KeeperRequest::List))));
+    }
+    // The passwords of the Redis instances are in it.
+    if session.is_afar() {
+        return Err(Reply::error(errors::BACKUP_NEEDS_USER));
+    }
+    let shape = || errors::subcommand_shape("CFG", b"KEEPER");
+    match &args[2..] {
+        [verb, keeper, since, digest]
+            if verb.eq_ignore_ascii_case(b"groups") && since.eq_ignore_ascii_case(b"since") =>
+        {
+            let keeper = std::str::from_utf8(keeper).ok();
+            let keeper = keeper.and_then(|keeper| keeper.parse().ok()).ok_or_else(shape)?;
+            if !view.node.answers() {
+                return Err(Reply::error(errors::LOADING));
+            }
+            let digest = digest.clone();
+            Ok(Effect::Survey(Box::new(move |view: &View<'_>| {
+                groups(view, keeper, &digest)
+            })))
+        }
+        [verb, report] if verb.eq_ignore_ascii_case(b"report") => {
+            let report = serde_json::from_slice::<KeeperReport>(report);
+            let report =
+                report.map_err(|error| errors::refused(format_args!("Invalid report of a keeper: {error}")))?;
+            Ok(write(Write::Keeper(Box::new(KeeperRequest::Report(Box::new(report))))))
+        }
+        _ => Err(shape()),
+    }
+}
+
+/// The groups, unless the keeper knows them.
+fn groups(view: &View<'_>, keeper: Address, digest: &[u8]) -> Reply {
+    match serde_json::to_vec(&KeptGroups::of(&view.state, keeper)) {
+        Ok(text) if KeptGroups::digest(&text).as_bytes() == digest => Reply::Simple("unchanged".into()),
+        Ok(text) => Reply::bulk(text),
+        Err(error) => errors::refused(error),
+    }
+}

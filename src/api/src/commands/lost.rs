@@ -1,0 +1,128 @@
+//! CFG LOST: what switches have lost, and the saved commands.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Group, Loss, LostWrites, NodeId, Revision, Timestamp};
+use cfgserver_state::sentinel::errors;
+use cfgserver_state::{Happened, State};
+use serde::Serialize;
+
+use crate::commands::sentinel_read::known_group;
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// `[<group> [<file> <offset>]]`
+pub(super) fn lost(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    // They are data of users.
+    if session.is_afar() {
+        return Err(Reply::error(errors::LOST_NEEDS_USER));
+    }
+    let shape = || errors::subcommand_shape("CFG", &args[1]);
+    match &args[2..] {
+        [] => reports(&view.state, None).map(Effect::Reply),
+        [name] => reports(&view.state, Some(&*known_group(view, name)?)).map(Effect::Reply),
+        [_, file, offset] => {
+            let file = String::from_utf8_lossy(file).into_owned();
+            let offset = std::str::from_utf8(offset).ok().and_then(|text| text.parse().ok());
+            let offset = offset.ok_or_else(shape)?;
+            // Reading may wait for the disk.
+            Ok(Effect::Survey(Box::new(move |view: &View<'_>| {
+                let part = view.files.lost_writes(&file, offset);
+                part.map_or_else(errors::refused, Reply::bulk)
+            })))
+        }
+        _ => Err(shape()),
+    }
+}
+
+/// What a switch has lost, as programs get it.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct LostReport<'a> {
+    group: &'a str,
+    /// The instance that had the writes.
+    instance: String,
+    /// The primary that it follows since.
+    primary: Option<String>,
+    /// Unix time in milliseconds.
+    at: Timestamp,
+    writes: Option<u64>,
+    keys: Option<u64>,
+    bytes: Option<u64>,
+    /// There may have been more.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    at_least: bool,
+    /// Why the numbers are not known.
+    unknown: Option<&'a str>,
+    /// At most so many bytes, where the number is not known.
+    bytes_max: Option<u64>,
+    /// The node that has the commands, its address, and the name of the file there.
+    node: Option<NodeId>,
+    node_address: Option<&'a str>,
+    file: Option<&'a str>,
+    /// The keeper that has the commands, and the file on its host.
+    keeper: Option<String>,
+    keeper_file: Option<&'a str>,
+}
+
+impl<'a> LostReport<'a> {
+    fn new(state: &'a State, group: &'a str, primary: Option<Address>, lost: &'a LostWrites) -> Self {
+        let (count, unknown, bytes_max) = match &lost.loss {
+            Loss::Counted(count) => (Some(count), None, None),
+            Loss::Unknown { why, bytes_max } => (None, Some(&**why), *bytes_max),
+        };
+        let saved = lost.saved.as_ref();
+        let node = saved.and_then(|saved| state.nodes().get(&saved.node));
+        Self {
+            group,
+            instance: lost.instance.to_string(),
+            primary: primary.map(|primary| primary.to_string()),
+            at: lost.at,
+            writes: count.map(|count| count.writes),
+            keys: count.map(|count| count.keys),
+            bytes: count.map(|count| count.bytes),
+            at_least: count.is_some_and(|count| count.at_least),
+            unknown,
+            bytes_max,
+            node: saved.map(|saved| saved.node),
+            node_address: node.map(|node| node.address.as_str()),
+            file: saved.map(|saved| &*saved.file),
+            keeper: lost.kept.as_ref().map(|kept| kept.keeper.to_string()),
+            keeper_file: lost.kept.as_ref().map(|kept| &*kept.file),
+        }
+    }
+}
+
+/// What switches have lost, of one group or of all, the latest at the end.
+fn reports(state: &State, only: Option<&Group>) -> Result<Reply, Reply> {
+    let mut found = BTreeMap::new();
+    for (_, record) in state.history().before(Revision::MAX) {
+        if let Happened::Switched(switched) = &record.what
+            && let Some(lost) = &switched.lost
+            && only.is_none_or(|group| group.name == switched.group)
+        {
+            let group = switched.group.as_str();
+            found.insert((lost.at, group), LostReport::new(state, group, switched.to, lost));
+        }
+    }
+    // The history may have forgotten it.
+    for group in state
+        .groups()
+        .filter(|group| only.is_none_or(|only| only.id == group.id))
+    {
+        if let Some(lost) = &group.lost {
+            let switch = group
+                .switches
+                .iter()
+                .find(|switch| Some(switch.revision) == lost.switch);
+            let (name, to) = (group.name.as_str(), switch.map(|switch| switch.to));
+            let report = LostReport::new(state, name, to, lost);
+            found.entry((lost.at, name)).or_insert(report);
+        }
+    }
+    let reports: Vec<&LostReport<'_>> = found.values().collect();
+    let text = serde_json::to_vec(&reports).map_err(errors::refused)?;
+    Ok(Reply::Bulk(text.into()))
+}

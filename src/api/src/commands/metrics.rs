@@ -1,0 +1,26 @@
+//! CFG METRICS: the text that Prometheus reads.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+
+use crate::commands::status::sources;
+use crate::commands::{Effect, Session, Survey};
+use crate::metrics;
+use crate::view::View;
+
+pub(super) fn metrics(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::Survey(Box::new(|view: &View<'_>| {
+        let mut text = String::new();
+        let render = &mut |counts: &mut _| text = metrics::render(view, &sources(view), counts);
+        view.knowledge.switch_counts(render);
+        Reply::Bulk(text.into())
+    })))
+}
+
+/// Makes the metrics of a large fleet in advance, before they are read.
+pub fn prepare_metrics() -> Survey {
+    Box::new(|view: &View<'_>| {
+        metrics::prepare(view, &sources(view));
+        Reply::OK
+    })
+}

@@ -1,0 +1,57 @@
+//! The setting `replicas-listed near`: SENTINEL REPLICAS lists only the replicas in the region of the client. Clients of Sentinel
+//! choose one of the list at random.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::pools::{Fitness, fitness};
+use cfgserver_model::{Address, Group, HostPort, ReplicasListed, Sighting};
+use cfgserver_state::Regions;
+use cfgserver_state::sentinel::ReplicaEntry;
+
+use crate::commands::Session;
+use crate::commands::reads::strictest_rules;
+use crate::view::View;
+
+/// Leaves only the entries in the region of the client, if one of them may serve reads.
+pub(super) fn keep_near(
+    session: &Session,
+    view: &View<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    entries: &mut Vec<ReplicaEntry<'_>>,
+) {
+    // Agents recognise the servers of a proxy's file by the members of their groups.
+    if group.config.replicas_listed == ReplicasListed::All || session.is_agent {
+        return;
+    }
+    let Some(regions) = Regions::of(&view.state) else {
+        return;
+    };
+    let home = region_of_client(session, view, regions);
+    if home.is_empty() {
+        return;
+    }
+    let rules = strictest_rules(view, group);
+    let is_near = |entry: &ReplicaEntry<'_>| regions.of_ip(entry.address.ip) == home;
+    // While the primary is down, no replica can be judged, and none gets older.
+    let may_serve = |entry: &ReplicaEntry<'_>| {
+        let fitness = fitness(group, entry.address, &rules, seen);
+        matches!(fitness, Fitness::Fit | Fitness::Unknown)
+    };
+    if entries.iter().any(|entry| is_near(entry) && may_serve(entry)) {
+        entries.retain(is_near);
+    }
+}
+
+/// The region from which a client connects; empty if that is unknown.
+fn region_of_client<'a>(session: &Session, view: &'a View<'_>, regions: Regions<'a>) -> &'a str {
+    let Some(ip) = session.peer_ip() else { return "" };
+    let region = regions.of_ip(ip);
+    if !region.is_empty() || !ip.is_loopback() {
+        return region;
+    }
+    // The client is on the host of this node.
+    let node = view.state.nodes().get(&view.node.id);
+    let address = node.and_then(|node| node.address.parse::<HostPort>().ok());
+    address.map_or("", |address| regions.of_host(&address.host))
+}

@@ -1,0 +1,61 @@
+//! Recognises the old proxy behind a connection, for CFG PROXIES. Old proxies do not report: they are known by what they ask
+//! and how they subscribe.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::GroupName;
+use cfgserver_model::pools::PoolName;
+use cfgserver_state::State;
+use cfgserver_state::proxies::{ProxyReport, ProxyState};
+use imbl::OrdMap;
+
+use crate::commands::Session;
+
+/// What was said of the old proxy behind a connection.
+#[derive(Debug, Default)]
+pub(super) struct OldProxy(Option<Noted>);
+
+/// What the last report was made from: a proxy repeats its subscription every second, and mostly nothing has changed.
+#[derive(Debug)]
+struct Noted {
+    kind: &'static str,
+    names: usize,
+    pools: OrdMap<GroupName, Vec<PoolName>>,
+}
+
+impl Session {
+    /// The old proxy behind this connection; `None` if there is none, or nothing new to say of it.
+    pub fn take_old_proxy(&mut self, state: &State) -> Option<ProxyReport> {
+        if !self.subscribes_as_old_proxy() {
+            return None;
+        }
+        let (kind, names, pools) = (
+            self.told.old_proxy_kind()?,
+            self.told.name_count(),
+            state.pools_by_group(),
+        );
+        let is_same = |noted: &Noted| (noted.kind, noted.names) == (kind, names) && noted.pools.ptr_eq(pools);
+        if self.old_proxy.0.as_ref().is_some_and(is_same) {
+            return None;
+        }
+        self.old_proxy.0 = Some(Noted {
+            kind,
+            names,
+            pools: pools.clone(),
+        });
+        let groups = self.told.asked_groups();
+        let used: BTreeSet<&PoolName> = groups.flat_map(|group| state.pools_of(group)).collect();
+        Some(ProxyReport {
+            address: self.peer().to_owned(),
+            kind: kind.to_owned(),
+            state: ProxyState::Connected,
+            pools: used.into_iter().map(|pool| (pool.clone(), 0)).collect(),
+            ejects: false,
+            hangs: false,
+            named: false,
+            rings: BTreeMap::new(),
+            chars: None,
+            requests: BTreeMap::new(),
+        })
+    }
+}

@@ -1,0 +1,217 @@
+//! CFG PROXIES and CFG PROXY: which version of each pool the proxies run, and which of them may restart now.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::ring::CharSign;
+use cfgserver_model::{Address, Age};
+use cfgserver_state::proxies::{
+    HANGS, NAMED, ProxyReport, ProxyRequest, ProxyRow, ProxyState, RESTS, Registry, RunningPool, char_word,
+    is_localhost,
+};
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::client::parse_unsigned;
+use crate::commands::pools::named;
+use crate::commands::sentinel_write::{answer, write};
+use crate::commands::{Changes, Effect, Local, Session};
+use crate::view::View;
+
+/// A report stays with the node, and the leader forgets a proxy.
+pub(super) fn changes(args: &[Bytes]) -> Changes {
+    match args.get(2) {
+        Some(verb) if verb.eq_ignore_ascii_case(b"forget") => Changes::Cluster,
+        Some(verb) if verb.eq_ignore_ascii_case(b"groups") => Changes::Nothing,
+        _ => Changes::Node,
+    }
+}
+
+/// `GROUPS`: the group that has each of these instances, in their order; null where none has. The servers in a proxy's file need
+/// not be called like their groups.
+fn groups_of(view: &View<'_>, instances: &[Bytes]) -> Result<Effect, Reply> {
+    let group = |text: &Bytes| {
+        let address = std::str::from_utf8(text)
+            .ok()
+            .and_then(|text| text.parse::<Address>().ok());
+        let address = address.ok_or_else(|| errors::subcommand_shape("CFG", b"PROXY"))?;
+        let group = view.state.group_at(address);
+        Ok(group.map_or(Reply::Null, |group| Reply::bulk(group.name.as_str())))
+    };
+    let groups: Result<Vec<Reply>, Reply> = instances.iter().map(group).collect();
+    Ok(Effect::Reply(Reply::Array(groups?)))
+}
+
+/// `FORGET address`, `GROUPS ip:port ...`, or `REPORT address kind runs|waits|fails [pool version[:ring[:requests]] ...] [EJECTS] [HANGS] [NAMED]
+/// [RESTS=ms] [SIGNED-CHARS|UNSIGNED-CHARS]`. The node notes a report; an agent that waits to restart its proxy gets the leader's word.
+pub(super) fn proxy(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    if let [verb, address] = &args[2..]
+        && verb.eq_ignore_ascii_case(b"forget")
+    {
+        let address = String::from_utf8_lossy(address).into_owned();
+        let mut known = view.knowledge.proxies(view.now).into_iter();
+        let address = match known.any(|proxy| proxy.report.address == address) {
+            true => address,
+            false => on_network(address, view),
+        };
+        return Ok(write(Write::Proxies(Box::new(ProxyRequest::Forget { address }))));
+    }
+    if let [verb, instances @ ..] = &args[2..]
+        && verb.eq_ignore_ascii_case(b"groups")
+    {
+        return groups_of(view, instances);
+    }
+    let (mut report, rest_ms) = parse_report(&args[2..])?;
+    report.address = on_network(report.address, view);
+    let noted = Local::Proxy(Box::new(report.clone()), rest_ms);
+    if report.state != ProxyState::Waits {
+        return Ok(Effect::done(noted));
+    }
+    let asked = Effect::Write {
+        write: Write::Proxies(Box::new(ProxyRequest::Restart(report))),
+        render: Box::new(|result| match result {
+            Ok(WriteReply::Told(words)) => Reply::Simple(words.concat().into()),
+            other => answer(other),
+        }),
+    };
+    Ok(Effect::then(noted, asked))
+}
+
+/// The address of a proxy on the network. An agent that follows the node on its own host sees that host as a loopback address,
+/// and the same proxy would count twice as soon as the agent follows another node.
+fn on_network(address: String, view: &View<'_>) -> String {
+    let node = view.state.nodes().get(&view.node.id);
+    let host = node.and_then(|node| node.host().parse::<IpAddr>().ok());
+    let Some((given, port)) = address.rsplit_once(':') else {
+        return address;
+    };
+    let is_loopback = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(is_localhost);
+    match host.map(|host| host.to_canonical()) {
+        Some(IpAddr::V4(host)) if is_loopback(given) => format!("{host}:{port}"),
+        Some(IpAddr::V6(host)) if is_loopback(given) => format!("[{host}]:{port}"),
+        _ => address,
+    }
+}
+
+fn parse_report(words: &[Bytes]) -> Result<(ProxyReport, Age), Reply> {
+    let shape = || errors::subcommand_shape("CFG", b"PROXY");
+    let [verb, address, kind, state, pools @ ..] = words else {
+        return Err(shape());
+    };
+    let (mut pools, mut ejects, mut hangs, mut named, mut chars) = (pools, false, false, false, None);
+    let mut rest_ms = 0;
+    // No version is such a word.
+    while let [rest @ .., last] = pools {
+        let is_named = |known: &CharSign| last.eq_ignore_ascii_case(char_word(*known).as_bytes());
+        if let Some(found) = [CharSign::Signed, CharSign::Unsigned].into_iter().find(is_named) {
+            chars = Some(found);
+        } else if last.eq_ignore_ascii_case(b"ejects") {
+            ejects = true;
+        } else if last.eq_ignore_ascii_case(HANGS.as_bytes()) {
+            hangs = true;
+        } else if last.eq_ignore_ascii_case(NAMED.as_bytes()) {
+            named = true;
+        } else if let Some(ms) = last.to_ascii_lowercase().strip_prefix(RESTS.as_bytes()) {
+            rest_ms = parse_unsigned(ms).ok_or_else(shape)?;
+        } else {
+            break;
+        }
+        pools = rest;
+    }
+    if !verb.eq_ignore_ascii_case(b"report") || pools.len() % 2 != 0 || pools.len() / 2 > ProxyReport::POOLS_MAX {
+        return Err(shape());
+    }
+    let text = |word: &[u8]| {
+        let text = std::str::from_utf8(word).ok();
+        let text = text.filter(|text| (1..=ProxyReport::TEXT_BYTES_MAX).contains(&text.len()));
+        let text = text.filter(|text| text.bytes().all(|byte| byte.is_ascii_graphic()));
+        text.map(str::to_owned).ok_or(Reply::error(errors::INVALID_REPORT))
+    };
+    let (mut rings, mut requests) = (BTreeMap::new(), BTreeMap::new());
+    let mut pool = |pair: &[Bytes]| {
+        let name = PoolName::new(&pair[0]).map_err(|_| Reply::error(errors::NO_SUCH_POOL))?;
+        let mut parts = pair[1].splitn(3, |byte| *byte == b':');
+        let version = parts.next().and_then(parse_unsigned);
+        if let Some(ring) = parts.next() {
+            rings.insert(name.clone(), text(ring)?);
+        }
+        if let Some(number) = parts.next() {
+            let number = parse_unsigned(number).ok_or(Reply::error(errors::INVALID_REQUESTS))?;
+            requests.insert(name.clone(), number);
+        }
+        Ok((name, version.ok_or(Reply::error(errors::INVALID_VERSION))?))
+    };
+    let pools = pools
+        .chunks(2)
+        .map(&mut pool)
+        .collect::<Result<BTreeMap<_, _>, Reply>>()?;
+    let report = ProxyReport {
+        address: text(address)?,
+        kind: text(kind)?,
+        state: ProxyState::reported(state).ok_or_else(shape)?,
+        pools,
+        ejects,
+        hangs,
+        named,
+        rings,
+        chars,
+        requests,
+    };
+    Ok((report, rest_ms))
+}
+
+/// The proxies that all nodes know; without a leader, those that this node knows.
+pub(super) fn list(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let pool = match &args[2..] {
+        [] => None,
+        [name] => Some(named(view, name)?.name.clone()),
+        _ => return Err(errors::arity("cfg|proxies")),
+    };
+    let mut own = Registry::default();
+    own.take(view.node.id, view.knowledge.proxies(view.now), &view.state, view.now);
+    let own = own.list(pool.as_ref(), &view.state, view.now);
+    if view.node.leader.is_none() {
+        return Ok(Effect::Reply(rows(&own)));
+    }
+    Ok(Effect::Write {
+        write: Write::Proxies(Box::new(ProxyRequest::List { pool })),
+        render: Box::new(move |result| match result {
+            Ok(WriteReply::Told(lines)) => {
+                let all = lines
+                    .iter()
+                    .filter_map(|line| serde_json::from_str::<ProxyRow>(line).ok());
+                rows(&all.collect::<Vec<_>>())
+            }
+            _ => rows(&own),
+        }),
+    })
+}
+
+/// A map per proxy.
+fn rows(rows: &[ProxyRow]) -> Reply {
+    let pool = |pool: &RunningPool| {
+        let mut fields = vec![
+            ("name", Reply::bulk(pool.name.as_str())),
+            ("version", Reply::bulk(pool.version.to_string())),
+            ("behind-ms", Reply::bulk(pool.reported_behind_ms().to_string())),
+        ];
+        fields.extend(pool.outruns.then(|| ("ring", Reply::bulk("later"))));
+        let requests = pool.requests.map(|number| Reply::bulk(number.to_string()));
+        fields.extend(requests.map(|number| ("requests-per-second", number)));
+        Reply::map(fields)
+    };
+    let row = |row: &ProxyRow| {
+        Reply::map([
+            ("address", Reply::bulk(&row.address)),
+            ("kind", Reply::bulk(&row.kind)),
+            ("state", Reply::bulk(row.state_word())),
+            ("node", Reply::bulk(row.node.to_string())),
+            ("silent-ms", Reply::bulk(row.silent_ms.to_string())),
+            ("pools", Reply::Array(row.pools.iter().map(pool).collect())),
+        ])
+    };
+    Reply::Array(rows.iter().map(row).collect())
+}

@@ -1,0 +1,20 @@
+//! PUBLISH, which takes only the hello messages of Sentinels.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::foreign_sentinels::{SENTINELS_CHANNEL, parse_hello};
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::{Effect, Local, Session};
+use crate::view::View;
+
+pub(super) fn publish(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    if args[1] != SENTINELS_CHANNEL {
+        return Err(Reply::error(errors::ONLY_HELLO));
+    }
+    let heard = Effect::Reply(Reply::Integer(1));
+    Ok(match parse_hello(&view.state, &args[2]) {
+        Some(hello) => Effect::then(Local::Hello(hello), heard),
+        None => heard,
+    })
+}

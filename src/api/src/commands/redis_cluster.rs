@@ -1,0 +1,81 @@
+//! CFG REDIS-CLUSTER: moves a primary of a Redis Cluster, replaces a node, brings a lost majority back, or moves slots.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Measure, RedisCluster, RedisClusterName};
+use cfgserver_redis_cluster::{ClusterAction, ClusterRequest};
+use cfgserver_state::sentinel::errors;
+
+use super::author::next_reason;
+use super::changes::{ask_for, known_user};
+use super::replica::address;
+use super::{Effect, Session};
+use crate::view::View;
+
+/// `PROMOTE <ip:port>|REPLACE <ip:port> [BY <ip:port>]|TAKEOVER <name> [AT <ip:port> ...]|CLOSE <name> [KEEP <ip:port>]|
+/// RESHARD <name> [BY MEMORY|LOAD] [REASON <text>] [CHECK]`
+pub(super) fn redis_cluster(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    known_user(session)?;
+    let shape = || errors::subcommand_shape("CFG", &args[1]);
+    let [verb, subject, options @ ..] = &args[2..] else {
+        return Err(shape());
+    };
+    let (name, mut action) = match verb.to_ascii_lowercase().as_slice() {
+        b"promote" => node(view, subject).map(|(name, node)| (name, ClusterAction::Promote(node)))?,
+        b"replace" => node(view, subject).map(|(name, old)| (name, ClusterAction::Replace { old, by: None }))?,
+        b"takeover" => (named(view, subject)?, ClusterAction::Takeover { at: BTreeSet::new() }),
+        b"close" => (named(view, subject)?, ClusterAction::Close { keep: None }),
+        b"reshard" => (named(view, subject)?, ClusterAction::Reshard(Measure::Memory)),
+        _ => return Err(shape()),
+    };
+    let (mut reason, mut check, mut words) = (String::new(), false, options.iter());
+    while let Some(word) = words.next() {
+        match (word.to_ascii_lowercase().as_slice(), &mut action) {
+            (b"check", _) => check = true,
+            (b"reason", _) => reason = next_reason(&mut words)?,
+            (b"by", ClusterAction::Replace { by, .. }) => *by = Some(address(words.next().ok_or_else(shape)?)?),
+            (b"keep", ClusterAction::Close { keep }) => *keep = Some(address(words.next().ok_or_else(shape)?)?),
+            (b"by", ClusterAction::Reshard(by)) => {
+                *by = match words.next().ok_or_else(shape)?.to_ascii_lowercase().as_slice() {
+                    b"memory" => Measure::Memory,
+                    b"load" => Measure::Load,
+                    _ => return Err(shape()),
+                };
+            }
+            (b"at", ClusterAction::Takeover { at }) if at.len() < RedisCluster::NODES_MAX => {
+                at.insert(address(words.next().ok_or_else(shape)?)?);
+            }
+            _ => return Err(shape()),
+        }
+    }
+    let request = ClusterRequest {
+        name,
+        action,
+        reason,
+        check,
+    };
+    Ok(ask_for(session, PlannedRequest::RedisCluster(request)))
+}
+
+fn node(view: &View<'_>, text: &[u8]) -> Result<(RedisClusterName, Address), Reply> {
+    let address = address(text)?;
+    let cluster = view.state.redis_cluster_at(address);
+    let unknown = || {
+        errors::refused(format_args!(
+            "{address} is no node of a Redis Cluster of the fleet file"
+        ))
+    };
+    Ok((cluster.ok_or_else(unknown)?.name.clone(), address))
+}
+
+fn named(view: &View<'_>, name: &[u8]) -> Result<RedisClusterName, Reply> {
+    let cluster = cluster_named(view, name).ok_or(Reply::error(errors::NO_SUCH_REDIS_CLUSTER))?;
+    Ok(cluster.name.clone())
+}
+
+pub(super) fn cluster_named<'a>(view: &'a View<'_>, name: &[u8]) -> Option<&'a RedisCluster> {
+    Some(view.state.redis_cluster(std::str::from_utf8(name).ok()?)?)
+}

@@ -1,0 +1,24 @@
+//! CFG ROLLOUT and CFG CONFIG: settings of the Redis instances, as JSON for `cfgserver apply`, `status` and `config`.
+
+use bytes::Bytes;
+use cfgserver_leader::messages::Write;
+use cfgserver_leader::rollout::SettingsQuery;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::sentinel_write::ask_leader;
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+pub(super) fn rollout(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(ask_leader(Write::RedisSettings(SettingsQuery::Rollout)))
+}
+
+pub(super) fn config(_: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let pattern = match &args[2..] {
+        [] => "*".to_owned(),
+        [pattern] => String::from_utf8_lossy(pattern).into_owned(),
+        _ => return Err(errors::arity("cfg|config")),
+    };
+    Ok(ask_leader(Write::RedisSettings(SettingsQuery::Config { pattern })))
+}

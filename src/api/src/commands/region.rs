@@ -1,0 +1,81 @@
+//! CFG REGION: primaries move to another region, or it takes over those of a lost one.
+
+use bytes::Bytes;
+use cfgserver_leader::planned_work::{PlannedRequest, SwitchRequest, TakeoverRequest};
+use cfgserver_model::GroupName;
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::author::next_reason;
+use crate::commands::changes::{ask_for, known_user};
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// `SWITCH <region> ...|HOME ...|TAKEOVER <region> LOST <region> ...`
+pub(super) fn region(session: &mut Session, _: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    known_user(session)?;
+    let request = match (args[2].to_ascii_lowercase().as_slice(), &args[3..]) {
+        (b"switch", [to, words @ ..]) => PlannedRequest::RegionSwitch(switch(Some(text(to)), words)?),
+        (b"home", words) => PlannedRequest::RegionSwitch(switch(None, words)?),
+        (b"takeover", [to, words @ ..]) => PlannedRequest::RegionTakeover(takeover(text(to), words)?),
+        _ => return Err(malformed()),
+    };
+    Ok(ask_for(session, request))
+}
+
+fn malformed() -> Reply {
+    errors::subcommand_shape("CFG", b"REGION")
+}
+
+fn text(word: &Bytes) -> String {
+    String::from_utf8_lossy(word).into_owned()
+}
+
+/// `[POOL <pool>] [GROUP <group>] [PARTLY] [CHECK] [REASON <text>]`, the first two any number of times. Without a region: home.
+fn switch(to: Option<String>, words: &[Bytes]) -> Result<SwitchRequest, Reply> {
+    let mut request = SwitchRequest {
+        home: to.is_none(),
+        to: to.unwrap_or_default(),
+        ..SwitchRequest::default()
+    };
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        match word.to_ascii_lowercase().as_slice() {
+            b"check" => request.check = true,
+            b"partly" => request.partly = true,
+            b"pool" => {
+                let name = text(words.next().ok_or_else(malformed)?);
+                _ = request.pools.insert(PoolName::new(&name).map_err(errors::refused)?);
+            }
+            b"group" => {
+                let name = text(words.next().ok_or_else(malformed)?);
+                _ = request.groups.insert(GroupName::new(&name).map_err(errors::refused)?);
+            }
+            b"reason" => request.reason = next_reason(&mut words)?,
+            _ => return Err(malformed()),
+        }
+    }
+    Ok(request)
+}
+
+/// `LOST <region> [CHECK] [REASON <text>]`
+fn takeover(to: String, words: &[Bytes]) -> Result<TakeoverRequest, Reply> {
+    let mut request = TakeoverRequest {
+        to,
+        ..TakeoverRequest::default()
+    };
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        match word.to_ascii_lowercase().as_slice() {
+            b"check" => request.check = true,
+            b"lost" => request.lost = text(words.next().ok_or_else(malformed)?),
+            b"reason" => request.reason = next_reason(&mut words)?,
+            _ => return Err(malformed()),
+        }
+    }
+    if request.lost.is_empty() {
+        return Err(malformed());
+    }
+    Ok(request)
+}

@@ -1,0 +1,269 @@
+//! SENTINEL requests that ask, and ROLE. They are answered from what this node has applied and sees.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_failover::planner::held_back;
+use cfgserver_leader::messages::PeerStatus;
+use cfgserver_model::resp::{Reply, encode_each};
+use cfgserver_model::{Address, Group, GroupName, HostName, Instant, Sighting};
+use cfgserver_state::scripts::{JobState, Pending};
+use cfgserver_state::sentinel::errors::{self, Missed};
+use cfgserver_state::sentinel::{ENTRY_BYTES, Extent, Held, Moment, NodeEntry, PrimaryEntry, ReplicaEntry, warnings};
+
+use crate::commands::client::parse_integer;
+use crate::commands::near_replicas::keep_near;
+use crate::commands::{Effect, Session};
+use crate::view::{ListenerMode, View};
+
+pub(super) fn my_id(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::Reply(Reply::bulk(view.node.my_id.0.as_ref())))
+}
+
+pub(super) fn role(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    let names = view
+        .state
+        .groups_by_name()
+        .map(|group| Reply::bulk(group.name.as_str()));
+    Ok(Effect::Reply(Reply::Array(vec![
+        Reply::bulk("sentinel"),
+        Reply::Array(names.collect()),
+    ])))
+}
+
+pub(super) fn get_master_address(session: &Session, view: &View<'_>, group: Option<&Group>) -> Reply {
+    let Some(group) = group.filter(|group| !group.unproven) else {
+        return Reply::NullArray;
+    };
+    let place = group.primary_place(view.naming(session.listener_mode()));
+    match place.host {
+        None => Reply::Endpoint(place.address.into()),
+        Some(host) => Reply::Array(Reply::bulks([host.to_string(), place.address.port.to_string()])),
+    }
+}
+
+pub(super) fn master(session: &Session, view: &View<'_>, group: Option<&Group>) -> Reply {
+    match group {
+        Some(group) => primary_entry(view, session.listener_mode(), group, Extent::Whole),
+        None => Reply::error(errors::NO_SUCH_MASTER),
+    }
+}
+
+pub(super) fn masters(session: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    let (listener_mode, protocol) = (session.listener_mode(), session.protocol());
+    let encoded = || {
+        let groups: Vec<_> = view.state.groups_by_name().collect();
+        let mut out = BytesMut::with_capacity(groups.len() * ENTRY_BYTES);
+        let entries = groups
+            .into_iter()
+            .map(|group| primary_entry(view, listener_mode, group, Extent::Telling));
+        encode_each(entries, protocol, &mut out);
+        out.freeze()
+    };
+    let kind = (protocol, view.naming(listener_mode));
+    Ok(Effect::Reply(Reply::Raw(view.knowledge.lists().masters(
+        kind,
+        view,
+        Box::new(encoded),
+    ))))
+}
+
+fn primary_entry(view: &View<'_>, listener_mode: ListenerMode, group: &Group, extent: Extent) -> Reply {
+    PrimaryEntry {
+        group,
+        naming: view.naming(listener_mode),
+        sighting: view.knowledge.sighting(group.id, group.primary).as_ref(),
+        other_nodes: view.other_nodes().count(),
+        warnings: warnings(group, view.electorate_size(), view.knowledge),
+        revision: view.state.revision(),
+        foreign: view.knowledge.foreign_sentinels(group.id, view.now),
+        held: held(view, group),
+        moment: moment(view),
+        extent,
+    }
+    .render()
+}
+
+/// What would hold an automatic failover back, and for how much longer.
+fn held(view: &View<'_>, group: &Group) -> Option<Held> {
+    let now = view.state.times(view.times);
+    held_back(group, now).map(|held| Held {
+        why: held.to_string(),
+        left_ms: held.left_ms(now),
+    })
+}
+
+pub(super) fn replicas(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let group = &*answering(view, &args[2])?;
+    let seen = view.knowledge.of_members(group);
+    let entry = |(address, member): (&Address, _)| ReplicaEntry {
+        group,
+        address: *address,
+        naming: view.naming(session.listener_mode()),
+        member,
+        sighting: seen.get(address),
+        moment: moment(view),
+    };
+    let mut entries: Vec<_> = group.replicas().map(entry).filter(ReplicaEntry::announced).collect();
+    keep_near(session, view, group, &seen, &mut entries);
+    Ok(Effect::Reply(Reply::Array(
+        entries.iter().map(ReplicaEntry::render).collect(),
+    )))
+}
+
+pub(super) fn sentinels(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let group = answering(view, &args[2])?;
+    let entries = view.other_nodes().map(|(id, node)| {
+        let peer = view.peer(*id);
+        NodeEntry {
+            id: *id,
+            node,
+            told: view.state.header().shared.told(*id, node),
+            down: view.peer_is_down(*id),
+            contact_ms: peer.and_then(|peer| peer.contact_ms),
+            leads: view.node.leader == Some(*id),
+            down_after_ms: group.config.down_after_ms,
+        }
+        .render()
+    });
+    Ok(Effect::Reply(Reply::Array(entries.collect())))
+}
+
+/// Counts the nodes that judge and are heard. A quorum that can never be reached is told here.
+pub(super) fn check_quorum(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let group = answering(view, &args[2])?;
+    let electorate = view.electorate_size();
+    let heard = |peer: &PeerStatus| peer.contact_ms.is_some() && !peer.down;
+    let up = |id: &u64| *id == view.node.id || view.peer(*id).is_none_or(heard);
+    let usable = match view.state.electorate().count() {
+        0 => 1,
+        _ => view.state.electorate().filter(up).count(),
+    };
+    let quorum_missed = usable < group.config.quorum as usize;
+    let majority_missed = usable < electorate / 2 + 1;
+    if quorum_missed || majority_missed {
+        return Err(errors::no_quorum(
+            usable,
+            Missed::from(quorum_missed),
+            Missed::from(majority_missed),
+        ));
+    }
+    let seen = view.knowledge.sighting(group.id, group.primary);
+    if let Some(fault) = seen.as_ref().and_then(Sighting::info_fault) {
+        return Err(errors::no_info(usable, fault));
+    }
+    let text = format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached");
+    Ok(Effect::Reply(Reply::Simple(text.into())))
+}
+
+/// Answers as a Sentinel that is asked for no vote. Nodes of this cluster vote otherwise.
+pub(super) fn is_master_down(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let (Some(port), Some(_)) = (parse_integer(&args[3]), parse_integer(&args[4])) else {
+        return Err(Reply::error(errors::NOT_AN_INTEGER));
+    };
+    let host = String::from_utf8_lossy(&args[2]);
+    let asked = Address::parse(&host, &port.to_string()).ok();
+    let down = asked
+        .or_else(|| primary_named(view, &host, port))
+        .is_some_and(|address| sees_primary_down(view, address));
+    Ok(Effect::Reply(Reply::Array(vec![
+        Reply::Integer(i64::from(down)),
+        Reply::bulk("*"),
+        Reply::Integer(0),
+    ])))
+}
+
+/// The primary that has this host name.
+fn primary_named(view: &View<'_>, host: &str, port: i64) -> Option<Address> {
+    let host = HostName::new(host).ok()?;
+    let port = u16::try_from(port).ok()?;
+    let mut groups = view.state.groups();
+    let is_it = |group: &&Arc<Group>| group.member_named(&host, port) == Some(group.primary);
+    groups.find(is_it).map(|group| group.primary)
+}
+
+fn sees_primary_down(view: &View<'_>, address: Address) -> bool {
+    let group = view.state.group_at(address).filter(|group| group.primary == address);
+    let sighting = group.and_then(|group| view.knowledge.sighting(group.id, address));
+    let is_dead = |sighting: &Sighting| sighting.verdict.is_down() && !sighting.locked;
+    view.node.stalled_since.is_none() && sighting.as_ref().is_some_and(is_dead)
+}
+
+/// Per group that there is: its name, then the primary's INFO and those of the replicas, each with its age.
+pub(super) fn info_cache(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    let mut groups: Vec<Arc<Group>> = Vec::new();
+    for group in args[2..].iter().filter_map(|name| group_named(view, name)) {
+        if !groups.contains(&group) {
+            groups.push(group);
+        }
+    }
+    let mut replies = Vec::new();
+    for group in groups {
+        let replicas = group.replicas().map(|(address, _)| *address);
+        let addresses = std::iter::once(group.primary).chain(replicas);
+        let cached = addresses.map(|address| cached_info(view, view.knowledge.sighting(group.id, address)));
+        replies.push(Reply::bulk(group.name.as_str()));
+        replies.push(Reply::Array(cached.collect()));
+    }
+    Ok(Effect::Reply(Reply::Array(replies)))
+}
+
+fn cached_info(view: &View<'_>, sighting: Option<Sighting>) -> Reply {
+    let sighting = sighting.unwrap_or_default();
+    let age_ms = sighting.facts_at.map_or(0, |at| view.now.since(at));
+    let info = sighting.info.map_or(Reply::Null, Reply::bulk);
+    Reply::Array(vec![Reply::Integer(i64::try_from(age_ms).unwrap_or(i64::MAX)), info])
+}
+
+pub(super) fn pending_scripts(_: &mut Session, view: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    let scripts = view.scripts.iter().map(|script| pending_script(script, view.now));
+    Ok(Effect::Reply(Reply::Array(scripts.collect())))
+}
+
+fn pending_script(script: &Pending, now: Instant) -> Reply {
+    let number = |number: u64| Reply::bulk(number.to_string());
+    let (state, process, period, ms) = match script.state {
+        JobState::Running(since, process) => ("running", process.unwrap_or(0), "run-time", now.since(since)),
+        JobState::Waiting(due) => ("scheduled", 0, "run-delay", due.since(now)),
+    };
+    Reply::map([
+        ("argv", Reply::Array(Reply::bulks(script.command_line.iter()))),
+        ("flags", Reply::bulk(state)),
+        ("pid", number(process.into())),
+        (period, number(ms)),
+        ("retry-num", number(script.tries.into())),
+    ])
+}
+
+pub(super) fn flush_config(_: &mut Session, _: &View<'_>, _: &[Bytes]) -> Result<Effect, Reply> {
+    Ok(Effect::Reply(Reply::OK))
+}
+
+pub(super) fn group_named(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
+    let name = std::str::from_utf8(name).ok()?;
+    view.state.group_named(name).cloned()
+}
+
+pub(super) fn known_group(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Reply> {
+    group_named(view, name).ok_or(Reply::error(errors::NO_SUCH_MASTER))
+}
+
+/// The group that clients mean by a name: a part that has yet to leave its group is still that group.
+pub(super) fn group_answering(view: &View<'_>, name: &[u8]) -> Option<Arc<Group>> {
+    group_named(view, name).or_else(|| {
+        let name = GroupName::new(name).ok()?;
+        let group = Group::clone(view.state.group_before_split(name.as_str())?);
+        Some(Arc::new(Group { name, ..group }))
+    })
+}
+
+fn answering(view: &View<'_>, name: &[u8]) -> Result<Arc<Group>, Reply> {
+    group_answering(view, name).ok_or(Reply::error(errors::NO_SUCH_MASTER))
+}
+
+fn moment(view: &View<'_>) -> Moment {
+    Moment {
+        now: view.now,
+        times: view.state.times(view.times),
+    }
+}

@@ -1,0 +1,96 @@
+//! The options of SENTINEL SET: words become settings as the table of settings says.
+
+use bytes::Bytes;
+use cfgserver_model::Setting;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::settings::{self, Kind, Row};
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::client::parse_unsigned;
+use crate::commands::maintenance;
+use crate::view::View;
+
+/// Longest path of a script, and longest name of a command, in bytes.
+const TEXT_BYTES_MAX: usize = 1024;
+
+/// The options from left to right; the first wrong one refuses them all.
+pub(super) fn parse(view: &View<'_>, mut words: &[Bytes]) -> Result<Vec<Setting>, Reply> {
+    let mut settings = Vec::new();
+    while let [option, values @ ..] = words {
+        let row = settings::find(option).ok_or_else(|| errors::unknown_option("SET", option))?;
+        let (setting, rest) = read(view, row, option, values)?;
+        settings.push(setting);
+        words = rest;
+    }
+    Ok(settings)
+}
+
+/// A setting and the words behind it; `option` is its name as the client wrote it.
+fn read<'a>(view: &View<'_>, row: &Row, option: &[u8], values: &'a [Bytes]) -> Result<(Setting, &'a [Bytes]), Reply> {
+    let [value, rest @ ..] = values else {
+        return Err(errors::unknown_option("SET", option));
+    };
+    let wrong = || errors::wrong_value(value, "SET", option);
+    // A text may be this word, and is taken back by CFG INHERIT only.
+    let has_words = !matches!(row.kind, Kind::Text(_) | Kind::Program { .. } | Kind::Renamed);
+    if has_words && value.eq_ignore_ascii_case(settings::INHERIT.as_bytes()) {
+        return Ok((Setting::Inherit(row.name.into()), rest));
+    }
+    let number = |least: u64| {
+        let number = parse_unsigned(value).filter(|number| *number >= least);
+        number.ok_or_else(wrong)
+    };
+    let setting = match &row.kind {
+        Kind::Ms { least, set } => match number(1.min(*least))? {
+            ms if ms < *least => return Err(errors::too_few_ms(value, "SET", option)),
+            ms => set(ms),
+        },
+        Kind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER.as_bytes()) => set(None),
+        Kind::MsOrNever(set) => set(Some(number(0)?)),
+        Kind::Count(set) => set(u32::try_from(number(1)?).map_err(|_| wrong())?),
+        Kind::Text(set) => set(String::from_utf8(value.to_vec()).map_err(|_| wrong())?),
+        Kind::Choice(words) => {
+            let chosen = words
+                .iter()
+                .find(|(word, _)| value.eq_ignore_ascii_case(word.as_bytes()));
+            chosen.map(|(_, setting)| setting.clone()).ok_or_else(wrong)?
+        }
+        Kind::Program { set, missing } => set(program(view, option, value, missing)?),
+        Kind::Renamed => {
+            let [command, to, rest @ ..] = values else {
+                return Err(errors::unknown_option("SET", option));
+            };
+            return Ok((rename(option, command, to)?, rest));
+        }
+        Kind::Automatic => return maintenance::parse(view, option, values),
+    };
+    Ok((setting, rest))
+}
+
+/// The same name twice restores the usual name.
+fn rename(option: &[u8], command: &[u8], to: &[u8]) -> Result<Setting, Reply> {
+    let text = |value: &[u8]| {
+        let text = String::from_utf8(value.to_vec()).ok();
+        let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len()));
+        text.ok_or_else(|| errors::wrong_value(value, "SET", option))
+    };
+    Ok(Setting::RenameCommand {
+        command: text(command)?,
+        to: text(to)?,
+    })
+}
+
+/// Clients that reach the port shall not have programs run on the nodes, unless the operator wants that. The file must be
+/// on the node that is asked; whether the others have it shows when they need it.
+fn program(view: &View<'_>, option: &[u8], path: &[u8], missing: &'static str) -> Result<String, Reply> {
+    if view.node.denies_scripts {
+        return Err(Reply::error(errors::SCRIPTS_DENIED));
+    }
+    let text = std::str::from_utf8(path).ok();
+    let text = text.filter(|text| text.len() <= TEXT_BYTES_MAX);
+    let text = text.ok_or_else(|| errors::wrong_value(path, "SET", option))?;
+    if !text.is_empty() && !view.files.is_executable(text) {
+        return Err(Reply::error(missing));
+    }
+    Ok(text.to_owned())
+}

@@ -1,0 +1,155 @@
+//! CFG STATUS: the picture of the whole fleet, all about one group, or groups that have something in common, as JSON.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::text::closest;
+use cfgserver_state::sentinel::errors;
+use cfgserver_state::{Regions, Zones};
+use serde::Serialize;
+
+use crate::commands::changes::hosts;
+use crate::commands::pools::named;
+use crate::commands::redis_cluster::cluster_named;
+use crate::commands::sentinel_read::known_group;
+use crate::commands::{Effect, Session, Survey};
+use crate::status::{FleetStatus, GroupList, GroupStatus, LoadOf, Only, RedisClusterStatus, Shared, Sources, Whole};
+use crate::view::{ListenerMode, View};
+
+/// `[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY no-primary|one-copy|unknown|no-pool|ROWS <n>|MAP <picture>|LOAD <of> [<name>]]`
+pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    // The port for old proxies asks for no login, and tells nothing of users.
+    let names_users = session.listener_mode() != ListenerMode::LegacyProxy;
+    Ok(match &args[2..] {
+        [] => fleet(names_users, Whole::Fleet),
+        [kind, rows] if kind.eq_ignore_ascii_case(b"rows") => {
+            let rows = std::str::from_utf8(rows).ok().and_then(|rows| rows.parse().ok());
+            fleet(names_users, Whole::FirstRows(rows.ok_or_else(wrong_shape)?))
+        }
+        [kind, picture] if kind.eq_ignore_ascii_case(b"map") => {
+            let picture = String::from_utf8_lossy(picture).into_owned();
+            Effect::Survey(Box::new(move |view: &View<'_>| {
+                let mut text = String::new();
+                view.knowledge
+                    .map(&mut |map, verdicts| text = map.since(&sources(view), verdicts, &picture));
+                Reply::Bulk(text.into())
+            }))
+        }
+        [kind, of @ ..] if kind.eq_ignore_ascii_case(b"load") && !of.is_empty() => {
+            let of = load_of(view, of)?;
+            Effect::Survey(Box::new(move |view: &View<'_>| {
+                let mut text = String::new();
+                view.knowledge
+                    .loads(&mut |loads| text = document(&loads.report(&sources(view), &of)));
+                Reply::Bulk(text.into())
+            }))
+        }
+        [name] if cluster_named(view, name).is_some() => {
+            let name = name.clone();
+            Effect::Survey(Box::new(move |view: &View<'_>| match cluster_named(view, &name) {
+                Some(cluster) => Reply::bulk(document(&RedisClusterStatus::new(&sources(view), cluster))),
+                None => Reply::error(errors::NO_SUCH_REDIS_CLUSTER),
+            }))
+        }
+        [name] => {
+            known_group(view, name)?;
+            let name = name.clone();
+            Effect::Document {
+                made: Box::new(move |view: &View<'_>| match known_group(view, &name) {
+                    Ok(group) => Reply::bulk(document(&GroupStatus::new(&sources(view), &group))),
+                    Err(refusal) => refusal,
+                }),
+                whole: Whole::Group,
+            }
+        }
+        [kind, what] => {
+            let shared = shared(view, kind, what)?;
+            Effect::Survey(Box::new(move |view: &View<'_>| {
+                let mut list = GroupList::new(&sources(view), &shared);
+                if let Shared::Pool(name) = &shared
+                    && let Some(pool) = view.state.pool(name.as_str())
+                {
+                    view.knowledge
+                        .loads(&mut |loads| list.add_load(&view.state, pool, loads));
+                }
+                Reply::bulk(document(&list))
+            }))
+        }
+        _ => return Err(errors::subcommand_shape("CFG", &args[1])),
+    })
+}
+
+fn wrong_shape() -> Reply {
+    errors::subcommand_shape("CFG", b"STATUS")
+}
+
+fn fleet(names_users: bool, whole: Whole) -> Effect {
+    let made = Box::new(move |view: &View<'_>| {
+        let sources = Sources {
+            names_users,
+            ..sources(view)
+        };
+        let make = || document(&FleetStatus::new(&sources));
+        Reply::bulk(view.knowledge.lists().status(names_users, view, Box::new(make)))
+    });
+    Effect::Document { made, whole }
+}
+
+/// `FLEET`, or `GROUP`, `POOL`, `HOST`, `ZONE` or `REGION` with a name.
+fn load_of(view: &View<'_>, words: &[Bytes]) -> Result<LoadOf, Reply> {
+    let text = |name: &Bytes| String::from_utf8_lossy(name).into_owned();
+    let one_of = |known: Vec<&str>, name: &Bytes| match text(name) {
+        name if known.contains(&name.as_str()) => Ok(name),
+        name => Err(errors::unknown_object(&name, closest(&name, known))),
+    };
+    let (kind, name) = words.split_first().ok_or_else(wrong_shape)?;
+    Ok(match (kind.to_ascii_lowercase().as_slice(), name) {
+        (b"fleet", []) => LoadOf::Fleet,
+        (b"group", [name]) if cluster_named(view, name).is_some() => LoadOf::Group(text(name)),
+        (b"group", [name]) => LoadOf::Group(known_group(view, name)?.name.to_string()),
+        (b"pool", [name]) => LoadOf::Pool(named(view, name)?),
+        (b"host", [name]) => LoadOf::Hosts(hosts(view, name)?),
+        (b"zone", [name]) => LoadOf::Zone(one_of(Zones::of(&view.state).names().collect(), name)?),
+        (b"region", [name]) => {
+            let regions = Regions::of(&view.state).into_iter().flat_map(Regions::names);
+            LoadOf::Region(one_of(regions.collect(), name)?)
+        }
+        _ => return Err(wrong_shape()),
+    })
+}
+
+/// Adds a sample to the curves of the load.
+pub fn sample_load() -> Survey {
+    Box::new(|view: &View<'_>| {
+        view.knowledge.loads(&mut |loads| loads.sample(&sources(view)));
+        Reply::OK
+    })
+}
+
+fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<Shared, Reply> {
+    match kind.to_ascii_lowercase().as_slice() {
+        b"find" => Ok(Shared::Text(String::from_utf8_lossy(what).to_lowercase())),
+        b"host" => hosts(view, what).map(Shared::Hosts),
+        b"pool" => named(view, what).map(|pool| Shared::Pool(pool.name.clone())),
+        b"only" => Only::named(what)
+            .map(Shared::Only)
+            .ok_or_else(|| Reply::error(errors::UNKNOWN_STATE)),
+        _ => Err(wrong_shape()),
+    }
+}
+
+/// What a picture of the fleet is made from.
+pub(super) fn sources<'a>(view: &'a View<'_>) -> Sources<'a> {
+    Sources {
+        state: &view.state,
+        sightings: view.knowledge,
+        node: view.node,
+        now: view.now,
+        times: view.state.times(view.times),
+        names_users: true,
+    }
+}
+
+fn document(status: &impl Serialize) -> String {
+    // Nothing in it can fail to be written.
+    serde_json::to_string(status).unwrap_or_default()
+}

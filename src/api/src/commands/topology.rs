@@ -1,0 +1,134 @@
+//! CFG TOPOLOGY: the document that the proxies of a pool route by, for those who keep proxies up to date.
+//!
+//! A client that has a version names it, and gets a newer document or the word that there is none. So a version never
+//! comes twice, and never after a newer one, also from a node that is behind.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cfgserver_model::pools::{Pool, PoolName, PoolServer, Sides};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Age, Revision};
+use cfgserver_state::Regions;
+use cfgserver_state::proxies::SeenProxy;
+use cfgserver_state::sentinel::errors;
+
+use crate::commands::client::parse_unsigned;
+use crate::commands::pools::named;
+use crate::commands::{Effect, Session};
+use crate::view::View;
+
+/// Within so long after the start of a node the agents of all proxies report.
+const REPORTED_MS: Age = 75_000;
+/// What a client that has nothing names.
+const NOTHING: Revision = 0;
+
+pub(super) fn topology(_: &mut Session, view: &View<'_>, args: &[Bytes]) -> Result<Effect, Reply> {
+    if view.node.cut_off {
+        // The other side may have switched. Proxies keep what they have.
+        return Err(Reply::error(errors::LOADING));
+    }
+    reply(view, args).map(Effect::Reply)
+}
+
+fn reply(view: &View<'_>, args: &[Bytes]) -> Result<Reply, Reply> {
+    match &args[2..] {
+        [] => Ok(list(view, NOTHING)),
+        [since, version] if is(since, "since") => Ok(list(view, parse_version(version)?)),
+        [pool] => document(view, pool, None),
+        [name, word] if is(word, "sides") => sides(view, name),
+        [pool, since, version] if is(since, "since") => document(view, pool, Some((parse_version(version)?, None))),
+        [pool, since, version, reads, reads_version] if is(since, "since") && is(reads, "reads") => {
+            let known = (parse_version(version)?, Some(parse_version(reads_version)?));
+            document(view, pool, Some(known))
+        }
+        _ => Err(errors::subcommand_shape("CFG", &args[1])),
+    }
+}
+
+fn sides(view: &View<'_>, name: &[u8]) -> Result<Reply, Reply> {
+    let joined = PoolName::new(name)
+        .ok()
+        .and_then(|name| view.state.joins().pools.get(&name));
+    let (joined, regions) = joined
+        .zip(Regions::of(&view.state))
+        .ok_or(Reply::error(errors::NO_SUCH_POOL))?;
+    let sides = Sides {
+        pools: joined.regions.clone().into_iter().zip(joined.pools.clone()).collect(),
+        regions: regions.networks().collect(),
+    };
+    serde_json::to_vec(&sides).map(Reply::bulk).map_err(errors::refused)
+}
+
+fn is(word: &[u8], expected: &str) -> bool {
+    word.eq_ignore_ascii_case(expected.as_bytes())
+}
+
+fn parse_version(word: &[u8]) -> Result<Revision, Reply> {
+    parse_unsigned(word).ok_or(Reply::error(errors::INVALID_VERSION))
+}
+
+/// The document, if it is newer than what the client has: the topology, and what may serve reads if the client cares.
+fn document(view: &View<'_>, name: &[u8], known: Option<(Revision, Option<Revision>)>) -> Result<Reply, Reply> {
+    let pool = named(view, name)?;
+    if !is_proven(view, &pool) {
+        return Err(Reply::error(errors::LOADING));
+    }
+    if is_outrun(view, &pool, known.map_or(NOTHING, |(version, _)| version)) {
+        return Err(Reply::error(errors::OUTRUN));
+    }
+    let is_known = known.is_some_and(|(version, reads)| {
+        let reads_are_known = reads.is_none_or(|reads| pool.readable.version <= reads);
+        pool.version <= version && reads_are_known
+    });
+    Ok(if is_known {
+        Reply::Simple("unchanged".into())
+    } else {
+        Reply::Bulk(view.state.topology_document(&pool))
+    })
+}
+
+/// Whether the addresses of all servers are known. After a restore they may be older than the last move: proxies keep what they
+/// have until then.
+fn is_proven(view: &View<'_>, pool: &Pool) -> bool {
+    let group = |server: &PoolServer| view.state.group_named(server.group.as_str());
+    let mut servers = pool.config.servers.iter();
+    !servers.any(|server| group(server).is_some_and(|group| group.unproven))
+}
+
+/// Whether proxies may have a later ring than a pool from a backup has: then it is sent to none of them. They would send keys to
+/// servers that do not have them. `known`: the version that the client has.
+fn is_outrun(view: &View<'_>, pool: &Pool, known: Revision) -> bool {
+    let state = &view.state;
+    if !state.is_from_backup(pool) {
+        return false;
+    }
+    let proxies = view.knowledge.proxies(view.now);
+    // An agent that was restarted does not name the version that its proxy runs. Soon it reports that.
+    let is_known = proxies.iter().any(|proxy| proxy.report.pools.contains_key(&pool.name));
+    let is_early = known == NOTHING && !is_known && view.now.since(view.node.started) < REPORTED_MS;
+    // Another ring is recognised by the report of the proxy.
+    let has_reported = |proxy: &SeenProxy| proxy.report.pools.get(&pool.name) == Some(&known);
+    let is_unknown = state.has_forgotten(pool, known) && !proxies.iter().any(has_reported);
+    is_early || is_unknown || proxies.iter().any(|proxy| proxy.report.outruns(state, pool))
+}
+
+/// The versions of the pools that are newer than `since`.
+fn list(view: &View<'_>, since: Revision) -> Reply {
+    let entry = |pool: &Arc<Pool>| {
+        Reply::map([
+            ("name", Reply::bulk(pool.name.as_str())),
+            ("version", Reply::bulk(pool.version.to_string())),
+            ("reads-version", Reply::bulk(pool.readable.version.to_string())),
+        ])
+    };
+    let is_new = |pool: &&Arc<Pool>| pool.version.max(pool.readable.version) > since;
+    Reply::Array(
+        view.state
+            .pools()
+            .filter(is_new)
+            .filter(|pool| is_proven(view, pool) && !is_outrun(view, pool, since))
+            .map(entry)
+            .collect(),
+    )
+}

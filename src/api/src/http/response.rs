@@ -1,0 +1,215 @@
+//! Responses, and which one a reply by RESP becomes.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+
+use bytes::Bytes;
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::macros::named_enum;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors::ReplyKind;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use super::{Format, NodePage, page};
+
+/// Smaller bodies fit into one packet anyway.
+const COMPRESSED_FROM: usize = 1_400;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HttpResponse {
+    status: Status,
+    format: Format,
+    body: Bytes,
+    is_compressed: bool,
+}
+
+named_enum! {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    enum Status {
+        Ok = "200 OK",
+        BadRequest = "400 Bad Request",
+        LoginRequired = "401 Unauthorized",
+        Forbidden = "403 Forbidden",
+        NotFound = "404 Not Found",
+        ReadOnly = "405 Method Not Allowed",
+        TooLarge = "431 Request Header Fields Too Large",
+        Unavailable = "503 Service Unavailable",
+    }
+
+    fn line;
+}
+
+impl Status {
+    fn of_error(error: &str) -> Self {
+        match ReplyKind::of(error) {
+            ReplyKind::LoginRequired | ReplyKind::WrongPassword => Self::LoginRequired,
+            // Perhaps no user has a password: a browser must not ask for one whenever a host is looked at.
+            ReplyKind::UserRequired | ReplyKind::NotPermitted => Self::Forbidden,
+            ReplyKind::Loading | ReplyKind::NoLeader | ReplyKind::OutcomeUnknown => Self::Unavailable,
+            ReplyKind::NoSuchGroup | ReplyKind::NoSuchPool | ReplyKind::NoSuchName => Self::NotFound,
+            _ => Self::BadRequest,
+        }
+    }
+}
+
+impl HttpResponse {
+    fn new(status: Status, format: Format, body: Bytes) -> Self {
+        Self {
+            status,
+            format,
+            body,
+            is_compressed: false,
+        }
+    }
+
+    fn text(status: Status, text: String) -> Self {
+        Self::new(status, Format::Text, (text + "\n").into())
+    }
+
+    pub(super) fn bad_request(text: String) -> Self {
+        Self::text(Status::BadRequest, text)
+    }
+
+    pub(super) fn login_required(text: String) -> Self {
+        Self::text(Status::LoginRequired, text)
+    }
+
+    pub(super) fn not_found() -> Self {
+        Self::text(Status::NotFound, "no such path: / lists them".to_owned())
+    }
+
+    pub(super) fn read_only() -> Self {
+        Self::text(Status::ReadOnly, "only GET and HEAD".to_owned())
+    }
+
+    pub(super) fn too_large() -> Self {
+        Self::text(Status::TooLarge, "the head of the request is too large".to_owned())
+    }
+
+    /// The response to a client that may only ask for the pages of [probes](NodePage::is_for_probes).
+    pub fn only_probes(target: &str, reason: &str) -> Self {
+        let text = format!("{reason}; only /live, /ready and /leader do without");
+        Self::text(Status::Forbidden, text).to(target)
+    }
+
+    /// The same error as the clients of this path expect it: JSON below `/v1`.
+    #[must_use]
+    pub(super) fn to(self, target: &str) -> Self {
+        let is_for_programs = target
+            .strip_prefix("/v1")
+            .is_some_and(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
+        if !is_for_programs || self.format == Format::Json {
+            return self;
+        }
+        let text = String::from_utf8_lossy(&self.body);
+        Self::json_error(self.status, text.trim_end())
+    }
+
+    fn json_error(status: Status, text: &str) -> Self {
+        let body = serde_json::json!({ "error": text }).to_string();
+        Self::new(status, Format::Json, body.into())
+    }
+
+    /// The response about the node itself.
+    pub fn of_node(page: NodePage, node: &NodeStatus) -> Self {
+        let (is_so, yes, no) = match page {
+            NodePage::Index => (true, NodePage::INDEX, ""),
+            NodePage::Live => (true, "live", ""),
+            NodePage::Trouble => return Self::trouble(),
+            NodePage::Ready if node.ready => (node.answers(), "ready", "no majority is in contact with the leader"),
+            NodePage::Ready => (false, "", "the node has not caught up with its cluster yet"),
+            NodePage::Leader => (node.leads(), "leader", "not the leader"),
+        };
+        let (status, text) = if is_so {
+            (Status::Ok, yes)
+        } else {
+            (Status::Unavailable, no)
+        };
+        Self::text(status, text.to_owned())
+    }
+
+    /// The response with the reply to a request.
+    pub fn of_reply(reply: Reply, format: Format) -> Self {
+        let (status, text) = match reply {
+            Reply::Bulk(body) => return Self::new(Status::Ok, format, body),
+            Reply::Error(error) => (Status::of_error(&error), error),
+            _ => (Status::BadRequest, "no document".into()),
+        };
+        match format {
+            Format::Json => Self::json_error(status, &text),
+            _ => Self::text(status, text.into_owned()),
+        }
+    }
+
+    /// The same to a client without a login, who perhaps has one: browsers ask for it.
+    #[must_use]
+    pub fn asking_for_login(mut self) -> Self {
+        if self.status == Status::Forbidden {
+            self.status = Status::LoginRequired;
+        }
+        self
+    }
+
+    /// Compresses the body, if that is worth it.
+    #[must_use]
+    pub fn compressed(mut self) -> Self {
+        if self.body.len() < COMPRESSED_FROM {
+            return self;
+        }
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        // Writing to a vector cannot fail.
+        if encoder.write_all(&self.body).is_ok()
+            && let Ok(body) = encoder.finish()
+        {
+            (self.body, self.is_compressed) = (body.into(), true);
+        }
+        self
+    }
+
+    pub(super) fn file(format: Format, body: Bytes) -> Self {
+        Self::new(Status::Ok, format, body)
+    }
+
+    /// The head, which has the length of the body.
+    pub fn head(&self, keeps_open: bool) -> String {
+        let content_type = match self.format {
+            Format::Text => "text/plain; charset=utf-8",
+            Format::Metrics => "text/plain; version=0.0.4; charset=utf-8",
+            Format::Json => "application/json",
+            Format::Html => "text/html; charset=utf-8",
+            Format::Style => "text/css; charset=utf-8",
+            Format::Script => "text/javascript; charset=utf-8",
+        };
+        // The path of a script changes with its content.
+        let cache = match self.format {
+            Format::Style | Format::Script => "max-age=31536000, immutable\r\nVary: Accept-Encoding",
+            _ => "no-store",
+        };
+        let encoding = if self.is_compressed {
+            "Content-Encoding: gzip\r\n"
+        } else {
+            ""
+        };
+        let mut head = format!(
+            "HTTP/1.1 {}\r\nContent-Type: {content_type}\r\nX-Content-Type-Options: nosniff\r\nContent-Length: {}\r\n\
+             Cache-Control: {cache}\r\n{encoding}",
+            self.status.line(),
+            self.body.len()
+        );
+        let extra = match (self.status, self.format) {
+            (Status::LoginRequired, _) => "WWW-Authenticate: Basic realm=\"cfgserver\", charset=\"UTF-8\"\r\n",
+            (Status::ReadOnly, _) => "Allow: GET, HEAD\r\n",
+            (_, Format::Html) => page::HEADERS,
+            _ => "",
+        };
+        let connection = if keeps_open { "" } else { "Connection: close\r\n" };
+        // Writing to a String cannot fail.
+        _ = write!(head, "{extra}{connection}\r\n");
+        head
+    }
+
+    pub fn into_body(self) -> Bytes {
+        self.body
+    }
+}

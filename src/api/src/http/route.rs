@@ -1,0 +1,226 @@
+//! What a path stands for.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Request;
+
+use super::HttpResponse;
+use crate::status::Whole;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Lines for people and probes.
+    Text,
+    /// What Prometheus reads.
+    Metrics,
+    /// JSON, also for errors.
+    Json,
+    /// The page for browsers.
+    Html,
+    Style,
+    Script,
+}
+
+/// What needs no login: probes of Kubernetes and of load balancers have none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodePage {
+    /// The list of paths.
+    Index,
+    /// Whether the process works.
+    Live,
+    /// Whether the node answers lookups.
+    Ready,
+    Leader,
+    /// The page of the manual for whoever has an alert.
+    Trouble,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Route {
+    Node(NodePage),
+    /// The reply to a request of a client.
+    Ask(Request, Format),
+    /// The same, made whole.
+    AskAll(Request, Whole),
+    /// A file that the page for browsers loads.
+    File(HttpResponse),
+}
+
+impl NodePage {
+    /// Whether a client that speaks no TLS, or has no certificate, may ask for this where others must.
+    pub fn is_for_probes(self) -> bool {
+        matches!(self, Self::Live | Self::Ready | Self::Leader)
+    }
+
+    /// The paths, for people.
+    pub(super) const INDEX: &'static str = "\
+/live                 200 while the process works
+/ready                200 while the node answers lookups
+/leader               200 on the leader
+/metrics              for Prometheus
+/v1/status            what needs attention, with pools, zones, hosts, proxies and nodes; ?rows=N of each list
+/v1/status/GROUP      all about one group, or one Redis Cluster
+/v1/find/TEXT         groups with this in their name, or in the address of an instance
+/v1/hosts/HOST        the groups and instances of a host
+/v1/pools/POOL        the groups of a pool
+/v1/map               every instance in its place, and what moves; ?since=PICTURE
+/v1/load              requests, clients and memory, for an hour; ?group=, ?pool=, ?host=, ?zone=, ?region=
+/v1/history           changes and failovers; ?count=N, ?before=REVISION, ?after=REVISION, ?since=MS
+/v1/history/OBJECT    the same of a group, pool, user or node
+/v1/changes           planned work that is left to do
+/v1/changes/GROUP     the same of one group
+/v1/drain/HOST        whether a host may be rebooted: what would move, and what speaks against it
+/v1/groups/STATE      the groups in a state: no-primary, one-copy, unknown, or no-pool
+/manual/trouble       what to do when something is wrong
+/                     in a browser: all this as a page";
+}
+
+impl Route {
+    /// Finds out what a path with its query stands for.
+    ///
+    /// # Errors
+    /// The response to a path that stands for nothing.
+    pub fn of(target: &str) -> Result<Self, HttpResponse> {
+        Self::find(target).map_err(|response| response.to(target))
+    }
+
+    fn find(target: &str) -> Result<Self, HttpResponse> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let mut parts: Vec<Bytes> = path.split('/').skip(1).map(decoded).collect::<Result<_, _>>()?;
+        if let [_, kind] = parts.as_slice() {
+            parts.extend(name_in(query, kind)?);
+        }
+        let parts: Vec<&[u8]> = parts.iter().map(Bytes::as_ref).collect();
+        let words: Vec<&[u8]> = match parts.as_slice() {
+            [b""] => return Ok(Self::Node(NodePage::Index)),
+            [b"live"] => return Ok(Self::Node(NodePage::Live)),
+            [b"ready"] => return Ok(Self::Node(NodePage::Ready)),
+            [b"leader"] => return Ok(Self::Node(NodePage::Leader)),
+            [b"manual", b"trouble"] => return Ok(Self::Node(NodePage::Trouble)),
+            [b"metrics"] => return Ok(Self::Ask(request(&[b"CFG", b"METRICS"]), Format::Metrics)),
+            [b"page", version, name] => return HttpResponse::page_file(version, name).map(Self::File),
+            [b"v1", b"status"] => return status(query),
+            [b"v1", b"map"] => vec![b"CFG", b"STATUS", b"MAP", b""],
+            [b"v1", b"map", picture] => vec![b"CFG", b"STATUS", b"MAP", picture],
+            [b"v1", b"load"] => return load(query),
+            [b"v1", b"status", group] => {
+                return Ok(Self::AskAll(request(&[b"CFG", b"STATUS", group]), Whole::Group));
+            }
+            [b"v1", b"find", text] => vec![b"CFG", b"STATUS", b"FIND", text],
+            [b"v1", b"hosts", host] => vec![b"CFG", b"STATUS", b"HOST", host],
+            [b"v1", b"pools", pool] => vec![b"CFG", b"STATUS", b"POOL", pool],
+            [b"v1", b"groups", state] => vec![b"CFG", b"STATUS", b"ONLY", state],
+            // CHECK comes first, so that no name of a host can swallow it.
+            [b"v1", b"drain", host] => {
+                let words: [&[u8]; 6] = [b"CFG", b"DRAIN", b"CHECK", b"FOR", b"1h", host];
+                return Ok(Self::AskAll(request(&words), Whole::Drain));
+            }
+            [b"v1", b"changes"] => vec![b"CFG", b"CHANGES", b"JSON"],
+            [b"v1", b"changes", group] => vec![b"CFG", b"CHANGES", b"JSON", group],
+            [b"v1", b"history", object @ ..] if object.len() <= 1 => {
+                let mut words: Vec<&[u8]> = vec![b"CFG", b"HISTORY"];
+                words.extend(object);
+                words.extend(range(query)?);
+                words.push(b"JSON");
+                words
+            }
+            _ => return Err(HttpResponse::not_found()),
+        };
+        Ok(Self::Ask(request(&words), Format::Json))
+    }
+}
+
+/// The name in a query such as `group=NAME`, for the path of this kind. Browsers and proxies change paths in which a name has dots or
+/// a slash.
+fn name_in(query: &str, kind: &[u8]) -> Result<Option<Bytes>, HttpResponse> {
+    let option = match kind {
+        b"status" | b"changes" => "group",
+        b"find" => "text",
+        b"hosts" | b"drain" => "host",
+        b"pools" => "pool",
+        b"map" => "since",
+        b"history" => "object",
+        _ => return Ok(None),
+    };
+    value_in(query, option)
+}
+
+fn value_in(query: &str, option: &str) -> Result<Option<Bytes>, HttpResponse> {
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    pairs
+        .find(|(name, _)| *name == option)
+        .map(|(_, value)| decoded(value))
+        .transpose()
+}
+
+fn status(query: &str) -> Result<Route, HttpResponse> {
+    let Some(rows) = value_in(query, "rows")? else {
+        return Ok(Route::AskAll(request(&[b"CFG", b"STATUS"]), Whole::Fleet));
+    };
+    let number = std::str::from_utf8(&rows).ok().and_then(|rows| rows.parse().ok());
+    let number = number.ok_or_else(|| HttpResponse::bad_request("rows must be a number".to_owned()))?;
+    Ok(Route::AskAll(
+        request(&[b"CFG", b"STATUS", b"ROWS", &rows]),
+        Whole::FirstRows(number),
+    ))
+}
+
+fn load(query: &str) -> Result<Route, HttpResponse> {
+    let ask = |of: &[&[u8]]| {
+        Ok(Route::Ask(
+            request(&[&[b"CFG".as_slice(), b"STATUS", b"LOAD"], of].concat()),
+            Format::Json,
+        ))
+    };
+    for kind in ["group", "pool", "host", "zone", "region"] {
+        if let Some(name) = value_in(query, kind)? {
+            return ask(&[kind.as_bytes(), &name]);
+        }
+    }
+    match query.is_empty() {
+        true => ask(&[b"FLEET"]),
+        false => Err(HttpResponse::bad_request(
+            "the query may have group=, pool=, host=, zone= or region=".to_owned(),
+        )),
+    }
+}
+
+fn request(words: &[&[u8]]) -> Request {
+    Request(words.iter().map(|word| Bytes::copy_from_slice(word)).collect())
+}
+
+/// The options for `count=N`, `before=REVISION`, `after=REVISION` and `since=MS`.
+fn range(query: &str) -> Result<Vec<&[u8]>, HttpResponse> {
+    let mut options: Vec<&[u8]> = Vec::new();
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        match pair.split_once('=') {
+            Some((name @ ("count" | "before" | "after" | "since"), value)) if value.parse::<u64>().is_ok() => {
+                options.extend([name.as_bytes(), value.as_bytes()]);
+            }
+            Some(("object", _)) => {}
+            _ => {
+                let text = "the query may have count=N, before=REVISION, after=REVISION and since=MS".to_owned();
+                return Err(HttpResponse::bad_request(text));
+            }
+        }
+    }
+    Ok(options)
+}
+
+/// One part of a path, with `%2F` and the like decoded.
+fn decoded(part: &str) -> Result<Bytes, HttpResponse> {
+    let mut bytes = Vec::with_capacity(part.len());
+    let mut rest = part.as_bytes();
+    while let [first, tail @ ..] = rest {
+        rest = tail;
+        if *first != b'%' {
+            bytes.push(*first);
+            continue;
+        }
+        let code = tail.get(..2).filter(|code| code.iter().all(u8::is_ascii_hexdigit));
+        let code = code.and_then(|code| std::str::from_utf8(code).ok());
+        let byte = code.and_then(|code| u8::from_str_radix(code, 16).ok());
+        bytes.push(byte.ok_or_else(|| HttpResponse::bad_request("a % in a path needs two hex digits".to_owned()))?);
+        rest = &tail[2..];
+    }
+    Ok(bytes.into())
+}

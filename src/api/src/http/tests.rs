@@ -1,0 +1,263 @@
+use bytes::{Bytes, BytesMut};
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+
+use super::*;
+use crate::status::Whole;
+
+fn taken(text: &str) -> Result<Option<HttpRequest>, HttpResponse> {
+    HttpRequest::take(&mut text.into())
+}
+
+#[test]
+fn a_request_is_taken_when_it_is_complete_and_the_next_one_stays() {
+    let text = "GET /metrics HTTP/1.1\r\nauthorization: basic YTpiOmM=\r\n\r\n";
+    for length in 0..text.len() {
+        assert_eq!(taken(&text[..length]), Ok(None), "{length}");
+    }
+    let mut input = BytesMut::from(&*(text.to_owned() + "HEAD / HTTP/1.0\r\n\r\nmore"));
+    let first = HttpRequest::take(&mut input).unwrap().unwrap();
+    assert_eq!(
+        (first.target.as_str(), first.method, first.keeps_open),
+        ("/metrics", Method::Get, true)
+    );
+    assert_eq!(first.login, Some((Bytes::from("a"), Bytes::from("b:c"))));
+    let second = HttpRequest::take(&mut input).unwrap().unwrap();
+    assert_eq!(
+        (second.method, second.keeps_open, second.login),
+        (Method::Head, false, None)
+    );
+    assert_eq!(&input[..], b"more");
+}
+
+#[test]
+fn a_path_is_a_request_of_a_client() {
+    for (target, words) in [
+        ("/metrics?x=1", "CFG METRICS"),
+        ("/v1/find/a%2Fb", "CFG STATUS FIND a/b"),
+        ("/v1/find/", "CFG STATUS FIND "),
+        ("/v1/hosts/10.0.0.1", "CFG STATUS HOST 10.0.0.1"),
+        ("/v1/pools/sigma", "CFG STATUS POOL sigma"),
+        ("/v1/history/x?before=7&count=2", "CFG HISTORY x before 7 count 2 JSON"),
+        ("/v1/changes/pause", "CFG CHANGES JSON pause"),
+        ("/v1/find?text=a%2Fb", "CFG STATUS FIND a/b"),
+        ("/v1/hosts?host=::1", "CFG STATUS HOST ::1"),
+        ("/v1/history?object=..&count=2", "CFG HISTORY .. count 2 JSON"),
+        ("/v1/history?since=9&after=7", "CFG HISTORY since 9 after 7 JSON"),
+        ("/v1/map", "CFG STATUS MAP "),
+        ("/v1/map?since=1-a-7", "CFG STATUS MAP 1-a-7"),
+        ("/v1/load", "CFG STATUS LOAD FLEET"),
+        ("/v1/load?zone=a%20b", "CFG STATUS LOAD zone a b"),
+        ("/v1/groups/no-pool", "CFG STATUS ONLY no-pool"),
+    ] {
+        let Ok(Route::Ask(request, _)) = Route::of(target) else {
+            panic!("{target}");
+        };
+        assert_eq!(request.0.join(&b' '), words.as_bytes(), "{target}");
+    }
+    for (target, words, expected) in [
+        ("/v1/status", "CFG STATUS", Whole::Fleet),
+        ("/v1/status?rows=3", "CFG STATUS ROWS 3", Whole::FirstRows(3)),
+        ("/v1/status/a%20b", "CFG STATUS a b", Whole::Group),
+        // Browsers and proxies take dots in a path for folders.
+        ("/v1/status?group=..", "CFG STATUS ..", Whole::Group),
+        // Whatever the host is called, it is only a check.
+        ("/v1/drain/partly", "CFG DRAIN CHECK FOR 1h partly", Whole::Drain),
+    ] {
+        let Ok(Route::AskAll(request, whole)) = Route::of(target) else {
+            panic!("{target}");
+        };
+        assert_eq!((request.0.join(&b' '), whole), (words.into(), expected), "{target}");
+    }
+    for target in ["/v1/load?colour=red", "/v1/status?rows=all"] {
+        assert!(Route::of(target).is_err(), "{target}");
+    }
+    for target in ["", "*", "/live/", "/v2/status", "/v1/history/a/b", "/%zz", "/%"] {
+        assert!(Route::of(target).is_err(), "{target}");
+    }
+}
+
+#[test]
+fn browsers_get_a_page_whose_files_are_of_one_version() {
+    for (accept, expected) in [
+        ("text/html,application/xhtml+xml,*/*;q=0.8", true),
+        ("text/plain;q=0.5, text/html;q=0.9", true),
+        ("text/plain, text/html;q=0.9", false),
+        ("text/html;q=0", false),
+        ("text/html;q=0.0, */*", false),
+        ("*/*", false),
+        ("", false),
+    ] {
+        let request = taken(&format!("GET / HTTP/1.1\r\nAccept: {accept}\r\n\r\n"));
+        assert_eq!(request.unwrap().unwrap().prefers_html, expected, "{accept}");
+    }
+    let page = HttpResponse::page();
+    let head = page.head(true);
+    for header in [
+        "Content-Type: text/html; charset=utf-8",
+        "Content-Security-Policy: default-src 'none'; script-src 'self'; ",
+        "X-Content-Type-Options: nosniff",
+        "Vary: Accept",
+    ] {
+        assert!(head.contains(&format!("\r\n{header}")), "{head}");
+    }
+    let body = String::from_utf8(page.into_body().to_vec()).unwrap();
+    let paths: Vec<&str> = body.split('"').filter(|text| text.starts_with("page/")).collect();
+    assert_eq!(paths.len(), 4, "{body}");
+    for path in paths {
+        let Ok(Route::File(file)) = Route::of(&format!("/{path}")) else {
+            panic!("{path}");
+        };
+        assert!(!file.into_body().is_empty());
+        let (folder, name) = path.rsplit_once('/').unwrap();
+        for other in [format!("/{folder}/other.js"), format!("/page/00000000/{name}")] {
+            assert!(Route::of(&other).is_err(), "{other}");
+        }
+    }
+}
+
+#[test]
+fn errors_get_the_status_that_clients_of_http_know() {
+    for (error, status) in [
+        ("NOAUTH Authentication required.", "401"),
+        ("WRONGPASS invalid", "401"),
+        (errors::PLANNED_WORK_NEEDS_USER, "403"),
+        ("NOPERM this user", "403"),
+        ("LOADING This node", "503"),
+        ("ERR No leader can be reached. Nothing was done", "503"),
+        ("ERR No such master with that name", "404"),
+        ("ERR No group, pool, user or node is called 'x'", "404"),
+        ("ERR No such pool. CFG POOLS lists them", "404"),
+        ("ERR No instance has the host name 'x': an IP", "404"),
+        ("ERR else", "400"),
+    ] {
+        let response = HttpResponse::of_reply(Reply::error(error), Format::Json);
+        assert!(
+            response.head(true).starts_with(&format!("HTTP/1.1 {status} ")),
+            "{error}"
+        );
+        assert_eq!(response.into_body(), format!("{{\"error\":\"{error}\"}}"));
+    }
+}
+
+#[test]
+fn programs_get_every_error_as_json() {
+    for (target, expected) in [
+        ("/v1", true),
+        ("/v1/groups", true),
+        ("/v1/status/100%", true),
+        ("/v1x", false),
+        ("/other", false),
+    ] {
+        let body = Route::of(target).unwrap_err().into_body();
+        assert_eq!(body.starts_with(b"{\"error\":"), expected, "{target}");
+    }
+    for (path, expected) in [("/v1/status", true), ("/metrics", false)] {
+        let response = taken(&format!("POST {path} HTTP/1.1\r\n\r\n")).unwrap_err();
+        assert!(response.head(true).contains(" 405 "));
+        assert_eq!(response.into_body().starts_with(b"{"), expected, "{path}");
+    }
+}
+
+#[test]
+fn long_responses_are_compressed_for_clients_that_can_read_that() {
+    for (accepted, expected) in [
+        ("gzip, deflate, br", true),
+        ("br;q=1.0, GZIP;q=0.2", true),
+        ("gzip;q=0", false),
+        ("br", false),
+    ] {
+        let request = taken(&format!("GET / HTTP/1.1\r\nAccept-Encoding: {accepted}\r\n\r\n"));
+        assert_eq!(request.unwrap().unwrap().takes_gzip, expected, "{accepted}");
+    }
+    let plain = HttpResponse::trouble();
+    let compressed = plain.clone().compressed();
+    assert!(compressed.head(true).contains("\r\nContent-Encoding: gzip\r\n"));
+    let (plain, compressed) = (plain.into_body(), compressed.into_body());
+    assert!(
+        compressed.len() * 2 < plain.len(),
+        "{} of {}",
+        compressed.len(),
+        plain.len()
+    );
+    let mut read = Vec::new();
+    std::io::Read::read_to_end(&mut flate2::read::GzDecoder::new(&compressed[..]), &mut read).unwrap();
+    assert_eq!(read, plain);
+    let short = HttpResponse::bad_request("no".to_owned());
+    assert_eq!(short.clone().compressed(), short);
+}
+
+#[test]
+fn the_manual_has_a_row_for_each_alert_and_each_line_of_the_status() {
+    let page = String::from_utf8(HttpResponse::trouble().into_body().to_vec()).unwrap();
+    assert!(page.contains("<h2 id=\"the-majority-is-gone\">") && page.contains("href=\"#the-majority-is-gone\""));
+    assert!(!page.contains(".md"), "the nodes have no other page");
+    let rules = include_str!("../../../../scripts/monitoring/alerts.yml");
+    let in_rules = rules
+        .split("\"kind\", \"")
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next());
+    let status = [
+        include_str!("../status/findings.rs"),
+        include_str!("../status/nodes.rs"),
+        include_str!("../status/drains.rs"),
+        include_str!("../status/places.rs"),
+        include_str!("../status/proxies.rs"),
+        include_str!("../status/recent.rs"),
+        include_str!("../status/regions.rs"),
+        include_str!("../status/redis_clusters/findings.rs"),
+        include_str!("../status/redis_clusters.rs"),
+        include_str!("../status/redis_clusters/places.rs"),
+        include_str!("../status/redis_settings.rs"),
+        include_str!("../status/standing.rs"),
+        include_str!("../status/write_refusals.rs"),
+    ];
+    let without_tests = status.map(|text| text.split("#[cfg(test)]").next().unwrap_or_default());
+    let status: String = without_tests.concat().split_whitespace().collect();
+    let calls = ["finding(\"", "of_groups(\"", "note(\"", "kind:\""]
+        .into_iter()
+        .flat_map(|call| status.split(call).skip(1));
+    let mut in_status: Vec<&str> = calls.filter_map(|rest| rest.split('"').next()).collect();
+    in_status.extend(
+        status
+            .split('"')
+            .filter(|text| text.starts_with("cluster-") && !text.contains("yes") && !text.ends_with('0')),
+    );
+    assert!(in_status.len() > 20, "{in_status:?}");
+    for kind in in_status {
+        assert!(
+            page.contains(&format!("<code>{kind}</code>")),
+            "docs/trouble.md lacks {kind}"
+        );
+    }
+    let kinds: Vec<&str> = in_rules.collect();
+    assert!(kinds.len() > 10, "{kinds:?}");
+    for kind in kinds {
+        assert!(
+            page.contains(&format!("<tr id=\"{kind}\">")),
+            "docs/trouble.md lacks {kind}"
+        );
+    }
+}
+
+/// The page shows a command beside each problem, and has one for kinds that it does not know.
+#[test]
+fn the_page_has_advice_for_the_problems_of_the_manual() {
+    let (manual, advice) = (
+        include_str!("../../../../docs/trouble.md"),
+        include_str!("page/advice.js"),
+    );
+    let problems = manual.split("## What status and alerts say").nth(1).unwrap();
+    let rows = problems.split("without a mark").next().unwrap().lines();
+    let kinds = Vec::from_iter(rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()));
+    assert!(kinds.len() > 30);
+    // Without a leader the band says what to do.
+    for kind in kinds.into_iter().filter(|kind| *kind != "no-leader") {
+        assert!(
+            [format!("'{kind}': "), format!("  {kind}: ")]
+                .iter()
+                .any(|key| advice.contains(key)),
+            "{kind}"
+        );
+    }
+}

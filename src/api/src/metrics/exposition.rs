@@ -1,0 +1,135 @@
+//! Writes Prometheus's text format.
+
+use std::fmt::{Display, Write};
+
+use cfgserver_model::{Age, Histogram};
+
+/// How the values of a metric behave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It only grows, and begins at zero with the node.
+    Counter,
+    /// It rises and falls.
+    Gauge,
+    /// Durations in seconds.
+    Histogram,
+}
+
+#[derive(Default)]
+pub(super) struct Exposition(String);
+
+/// One metric, whose values follow.
+pub(super) struct Metric<'a> {
+    text: &'a mut String,
+    name: &'static str,
+}
+
+/// Names and values of labels.
+pub(super) type Labels<'a> = &'a [(&'static str, &'a str)];
+
+impl Exposition {
+    /// Begins a metric. Each may begin only once.
+    pub(super) fn metric(&mut self, name: &'static str, kind: Kind, help: &str) -> Metric<'_> {
+        let kind = match kind {
+            Kind::Counter => "counter",
+            Kind::Gauge => "gauge",
+            Kind::Histogram => "histogram",
+        };
+        self.0
+            .push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+        Metric {
+            text: &mut self.0,
+            name,
+        }
+    }
+
+    /// A gauge with one label, and its value for each of these.
+    pub(super) fn gauges<'v, V: Display>(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        label: &'static str,
+        values: impl IntoIterator<Item = (&'v str, V)>,
+    ) {
+        let mut metric = self.metric(name, Kind::Gauge, help);
+        for (of, value) in values {
+            metric.value(&[(label, of)], value);
+        }
+    }
+
+    pub(super) fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.metric(name, Kind::Gauge, help).value(&[], value);
+    }
+
+    pub(super) fn counter(&mut self, name: &'static str, help: &str, value: u64) {
+        self.metric(name, Kind::Counter, help).value(&[], value);
+    }
+
+    pub(super) fn append(&mut self, other: &Self) {
+        self.0.push_str(&other.0);
+    }
+
+    pub(super) fn into_string(self) -> String {
+        self.0
+    }
+}
+
+impl Metric<'_> {
+    pub(super) fn value(&mut self, labels: Labels<'_>, value: impl Display) {
+        self.line("", labels, None, value);
+    }
+
+    pub(super) fn histogram(&mut self, labels: Labels<'_>, histogram: &Histogram) {
+        let mut all = 0;
+        for (bound_ms, count) in histogram.cumulative() {
+            let bound = bound_ms.map_or_else(|| "+Inf".to_owned(), |ms| seconds(ms).to_string());
+            self.line("_bucket", labels, Some(("le", &bound)), count);
+            all = count;
+        }
+        self.line("_sum", labels, None, seconds(histogram.sum_ms()));
+        self.line("_count", labels, None, all);
+    }
+
+    fn line(&mut self, suffix: &str, labels: Labels<'_>, last: Option<(&str, &str)>, value: impl Display) {
+        let text = &mut *self.text;
+        text.push_str(self.name);
+        text.push_str(suffix);
+        let mut mark = '{';
+        for (name, value) in labels.iter().copied().chain(last) {
+            text.push(mark);
+            text.push_str(name);
+            text.push_str("=\"");
+            escape(text, value);
+            text.push('"');
+            mark = ',';
+        }
+        if mark == ',' {
+            text.push('}');
+        }
+        // Writing to a String cannot fail.
+        _ = writeln!(text, " {value}");
+    }
+}
+
+fn escape(text: &mut String, value: &str) {
+    if !value.bytes().any(|byte| matches!(byte, b'\\' | b'"' | b'\n')) {
+        return text.push_str(value);
+    }
+    for letter in value.chars() {
+        match letter {
+            '\\' => text.push_str("\\\\"),
+            '"' => text.push_str("\\\""),
+            '\n' => text.push_str("\\n"),
+            letter => text.push(letter),
+        }
+    }
+}
+
+/// Milliseconds as seconds, without rounding.
+pub(super) fn seconds(ms: Age) -> impl Display {
+    let (whole, rest) = (ms / 1_000, ms % 1_000);
+    match rest {
+        0 => whole.to_string(),
+        _ => format!("{whole}.{rest:03}").trim_end_matches('0').to_owned(),
+    }
+}

@@ -1,0 +1,58 @@
+//! Requests, clients and memory of the fleet, and of its pools, hosts and groups.
+
+use cfgserver_state::State;
+
+use super::exposition::{Exposition, Kind};
+use crate::status::{Load, Loads};
+
+/// With more groups than this, or more hosts, they have no series of their own.
+const THINGS_MAX: usize = 2_000;
+
+pub(super) fn write(text: &mut Exposition, state: &State, loads: &Loads) {
+    let mut all = vec![("fleet", String::new(), loads.of_fleet())];
+    all.extend(
+        state
+            .pools()
+            .map(|pool| ("pool", pool.name.to_string(), loads.of_pool(state, pool))),
+    );
+    all.extend(
+        loads
+            .of_redis_clusters()
+            .map(|(name, load)| ("redis_cluster", name.to_string(), load)),
+    );
+    if loads.of_hosts().len() <= THINGS_MAX {
+        all.extend(loads.of_hosts().map(|(host, load)| ("host", host.to_string(), load)));
+    }
+    if state.group_count() <= THINGS_MAX {
+        let groups = state.groups_by_name();
+        all.extend(groups.filter_map(|group| Some(("group", group.name.to_string(), loads.of_group(group)?))));
+    }
+    let mut put = |name, help, value: fn(&Load) -> u64| {
+        let mut metric = text.metric(name, Kind::Gauge, help);
+        for (of, name, load) in &all {
+            metric.value(&[("of", of), ("name", name)], value(load));
+        }
+    };
+    let help = "Requests that Redis has counted: at the primaries, or at all instances of a host.";
+    put("cfgserver_load_requests_per_second", help, |load| {
+        load.requests_per_second
+    });
+    put(
+        "cfgserver_load_clients",
+        "Connections of clients to the same instances.",
+        |load| load.clients,
+    );
+    put("cfgserver_load_memory_used_bytes", "Memory that they use.", |load| {
+        load.memory.memory_used
+    });
+    let help = "Memory that they may use; 0 without maxmemory.";
+    put("cfgserver_load_memory_limit_bytes", help, |load| {
+        load.memory.memory_limit
+    });
+    let help = "The part of its maxmemory that the fullest server of a pool uses. Missing unless all have one.";
+    let fullest = state.pools().filter_map(|pool| {
+        let percent = loads.fullest_percent(state, pool)?;
+        Some((pool.name.as_str(), format!("{}.{:02}", percent / 100, percent % 100)))
+    });
+    text.gauges("cfgserver_pool_fullest_ratio", help, "pool", fullest);
+}

@@ -1,0 +1,91 @@
+//! Hosts that are drained: until the announced time their absence is expected, and after it somebody has to look.
+
+use std::net::IpAddr;
+
+use cfgserver_leader::planned_work::DrainPhase;
+use cfgserver_model::Drain;
+use cfgserver_model::text::{are, count, have, span, until};
+
+use super::findings::{finding, note};
+use super::{Finding, GroupHealth, GroupRow, Sources};
+
+/// The kind of the notes that name hosts which are expected to be away.
+pub(super) const DRAINED: &str = "drained";
+
+/// Whether a host is expected to be away.
+pub(super) fn is_announced(sources: &Sources<'_>, host: IpAddr) -> bool {
+    let drain = sources.state.drain(host);
+    drain.is_some_and(|drain| drain.is_in_force() && !is_overdue(sources, drain))
+}
+
+fn is_overdue(sources: &Sources<'_>, drain: &Drain) -> bool {
+    drain.is_in_force() && drain.until <= sources.times.wall
+}
+
+/// Whether a group has a single copy because a host is drained.
+pub(super) fn lacks_drained(sources: &Sources<'_>, row: &GroupRow) -> bool {
+    let group = sources.state.group_named(&row.name);
+    let mut members = group.into_iter().flat_map(|group| group.members.keys());
+    row.condition.health == GroupHealth::OneCopy && members.any(|address| is_announced(sources, address.ip))
+}
+
+/// Hosts that are not back at the announced time.
+pub(super) fn overdue(sources: &Sources<'_>) -> Option<Finding> {
+    let drains = sources.state.drains().filter(|(_, drain)| is_overdue(sources, drain));
+    let drains: Vec<_> = drains.collect();
+    let text = match drains.as_slice() {
+        [(host, drain)] => {
+            let late = span(sources.times.wall.0.saturating_sub(drain.until.0));
+            format!("drained, and expected back {late} ago: cfgserver undrain {host}")
+        }
+        _ => "are drained, and should be back: cfgserver changes".to_owned(),
+    };
+    let brief = |number| format!("{} drained for too long", are(number, "host"));
+    finding(
+        "drain-overdue",
+        "host",
+        drains.iter().map(|(host, _)| host),
+        text,
+        brief,
+    )
+}
+
+/// Hosts that are drained, and groups that lack a copy for that. `groups` are those that are not ok.
+pub(super) fn notes(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> {
+    let drains = sources.state.drains().filter(|(_, drain)| !is_overdue(sources, drain));
+    let mut notes: Vec<Finding> = drains
+        .map(|(host, drain)| {
+            let end = until(drain.until, sources.times.wall);
+            let mut text = match DrainPhase::of(sources.state, *host, drain) {
+                DrainPhase::Moving => format!("{host}: its primaries move away, {end}"),
+                DrainPhase::Ready => format!("{host}: may be rebooted, {end}"),
+                DrainPhase::Returning => {
+                    format!(
+                        "{host}: gets {} back",
+                        count(
+                            (drain.primaries.len() + sources.state.shards_taken_from(*host)) as u64,
+                            "primary"
+                        )
+                    )
+                }
+            };
+            if !drain.reason.is_empty() {
+                text.push_str(&format!(" ({})", drain.reason));
+            }
+            // One that gets its primaries back is expected to be there.
+            let away = drain.is_in_force().then(|| host.to_string());
+            Finding {
+                count: 1,
+                names: away.into_iter().collect(),
+                ..note(DRAINED, "drain", text, &[])
+            }
+        })
+        .collect();
+    let names = groups.iter().filter(|row| lacks_drained(sources, row));
+    let lacking = names.count() as u64;
+    if lacking > 0 {
+        let text = format!("{} one copy until drained hosts are back", have(lacking, "group"));
+        notes.push(note("one-copy-announced", "drain", text, &[]));
+    }
+    notes
+}

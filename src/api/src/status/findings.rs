@@ -1,0 +1,492 @@
+//! What needs attention, and what should be known: one line for equal things, the worst first.
+
+use std::collections::BTreeMap;
+
+use cfgserver_failover::planner::{MissingKeys, has_the_only_keys, is_promoted_abroad, missing_keys};
+use cfgserver_model::text::{are, count, count_that, have, span, until};
+use cfgserver_model::{Address, Age, Automatic, Group, GroupName, Mode, Permission, Sighting, Timestamp, Verdict};
+use cfgserver_state::ObjectKind;
+use cfgserver_state::sentinel::warnings;
+
+use super::drains::{self, is_announced};
+use super::hosts::{Host, Hosts};
+use super::write_refusals::{by_code, refusing, write_refusals};
+use super::{Finding, GroupHealth, GroupRow, NodeRow, Sources, down_since, nodes, standing};
+
+/// How many names a finding has.
+const NAMES_MAX: usize = 1_000;
+/// Groups whose authors are compared: each one is looked for in the history.
+const AUTHORS_COMPARED: usize = 20;
+/// The leader asks primaries about every second.
+const SILENT_MS_MIN: Age = 3_000;
+const SEE_PROMOTED: &str = "see 'A second primary' in docs/regions.md";
+const SEE_GROUPS: &str = "cfgserver status one-copy";
+
+/// What was found in the groups, besides their health.
+#[derive(Default)]
+pub(super) struct Found<'a> {
+    /// Instances that are down, with their groups and since when.
+    down: Vec<(Address, &'a Group, Age)>,
+    /// Groups whose primaries refuse writes, and why.
+    refusing: Vec<(&'a GroupName, Vec<String>)>,
+    /// Members that get no orders, and why.
+    quarantined: Vec<(Address, &'a str)>,
+    /// Instances that were promoted in another region than that of the primary, and by whom is not known.
+    promoted: Vec<(Address, &'a GroupName)>,
+    /// Instances with keys beside a primary without any, and how many they have.
+    only_keys: Vec<(Address, &'a GroupName, u64)>,
+    /// Replicas that have dropped keys, and how many.
+    missing_keys: Vec<(Address, &'a GroupName, MissingKeys)>,
+    /// Groups that ask for more votes than there are.
+    outvoted: Vec<&'a Group>,
+    /// Groups with instances that refuse to change their role.
+    refusing_orders: Vec<&'a GroupName>,
+    /// Groups with other warnings.
+    warned: Vec<&'a GroupName>,
+    /// Groups whose automatic failover is off, by the end of that.
+    off: BTreeMap<Option<Timestamp>, Vec<&'a GroupName>>,
+    /// Groups in mode `observe`.
+    observed: Vec<&'a GroupName>,
+    /// Groups that Sentinels of others watch, and where one of these is.
+    foreign: Vec<(&'a GroupName, Address)>,
+    /// Groups whose primaries do not reply, and do not count as down yet, with the time since the last reply.
+    silent: Vec<(&'a Group, Age)>,
+    /// Instances without a copy of the data yet.
+    pub(super) joining: u64,
+}
+
+impl<'a> Found<'a> {
+    pub(super) fn add(
+        &mut self,
+        sources: &Sources<'_>,
+        group: &'a Group,
+        seen: &BTreeMap<Address, Sighting>,
+        electorate: usize,
+    ) {
+        for (address, member) in &group.members {
+            if let Some(since) = seen.get(address).and_then(down_since) {
+                self.down.push((*address, group, sources.now.since(since)));
+            }
+            let facts = seen.get(address).and_then(|sighting| sighting.facts.as_deref());
+            if facts.is_some_and(|facts| is_promoted_abroad(group, sources.state, *address, facts, sources.times.log)) {
+                self.promoted.push((*address, &group.name));
+            }
+            let alone = facts.filter(|_| has_the_only_keys(group, seen, *address));
+            self.only_keys
+                .extend(alone.map(|facts| (*address, &group.name, facts.keys)));
+            let missing = facts.filter(|_| *address != group.primary && member.quarantine.is_none());
+            let missing = missing.and_then(|facts| missing_keys(group, seen, *address, facts));
+            self.missing_keys
+                .extend(missing.map(|missing| (*address, &group.name, missing)));
+            let why = member.quarantine.as_deref();
+            self.quarantined.extend(why.map(|why| (*address, why)));
+            self.joining += u64::from(member.joining && *address != group.primary);
+        }
+        self.silent
+            .extend(silent_ms(sources, group, seen).map(|ms| (group, ms)));
+        let refusals = write_refusals(sources, group, seen);
+        if !refusals.is_empty() {
+            self.refusing.push((&group.name, refusals));
+        }
+        if group.config.quorum as usize > electorate {
+            self.outvoted.push(group);
+        }
+        let mut refused = sources.sightings.refused(group).into_values().flatten();
+        if refused.any(|permission| permission == Permission::SLAVEOF) {
+            self.refusing_orders.push(&group.name);
+        }
+        // The quorum has a line of its own.
+        if !warnings(group, usize::MAX, sources.sightings).is_empty() {
+            self.warned.push(&group.name);
+        }
+        match group.config.automatic.at(sources.times.wall) {
+            Automatic::On => {}
+            Automatic::Off => self.off.entry(None).or_default().push(&group.name),
+            Automatic::OffUntil(end) => self.off.entry(Some(end)).or_default().push(&group.name),
+        }
+        if group.config.mode == Mode::Observe {
+            self.observed.push(&group.name);
+        }
+        let foreign = sources.sightings.foreign_sentinels(group.id, sources.now);
+        self.foreign
+            .extend(foreign.first().map(|address| (&group.name, *address)));
+    }
+
+    /// Adds what was found in the groups that follow.
+    pub(super) fn append(&mut self, next: Self) {
+        let Self {
+            down,
+            refusing,
+            quarantined,
+            promoted,
+            only_keys,
+            missing_keys,
+            outvoted,
+            refusing_orders,
+            warned,
+            off,
+            observed,
+            foreign,
+            silent,
+            joining,
+        } = next;
+        self.down.extend(down);
+        self.refusing.extend(refusing);
+        self.quarantined.extend(quarantined);
+        self.promoted.extend(promoted);
+        self.only_keys.extend(only_keys);
+        self.missing_keys.extend(missing_keys);
+        self.outvoted.extend(outvoted);
+        self.refusing_orders.extend(refusing_orders);
+        self.warned.extend(warned);
+        for (end, names) in off {
+            self.off.entry(end).or_default().extend(names);
+        }
+        self.observed.extend(observed);
+        self.foreign.extend(foreign);
+        self.silent.extend(silent);
+        self.joining += joining;
+    }
+
+    /// How many groups refuse writes for each reason.
+    pub(super) fn write_refusals(&self) -> BTreeMap<String, u64> {
+        let counts = by_code(&self.refusing).into_iter();
+        counts.map(|(code, number)| (code.to_owned(), number)).collect()
+    }
+
+    /// What needs attention. `groups` are those that are not ok; `others` is what was found elsewhere.
+    pub(super) fn problems(
+        &self,
+        sources: &Sources<'_>,
+        groups: &[GroupRow],
+        hosts: &Hosts,
+        nodes: &[NodeRow],
+        others: Vec<Finding>,
+    ) -> Vec<Finding> {
+        let of = |health: GroupHealth| -> Vec<&GroupRow> {
+            let is = |row: &&GroupRow| row.condition.health == health;
+            groups.iter().filter(is).collect()
+        };
+        let mut one_copies = of(GroupHealth::OneCopy);
+        one_copies.retain(|row| !drains::lacks_drained(sources, row));
+        let all = [
+            standing::only_watches(sources.state),
+            without_primary(of(GroupHealth::NoPrimary)),
+            refusing(&self.refusing),
+            nodes::down(sources, nodes),
+            nodes::without_space(sources),
+            hosts_down(sources, hosts),
+            drains::overdue(sources),
+            self.instances_down(sources, hosts),
+            one_copy(one_copies),
+            self.promoted(),
+            self.only_keys(),
+            self.missing_keys(),
+            self.quarantined(),
+            self.outvoted(),
+            self.refusing_orders(),
+            unknown(of(GroupHealth::Unknown)),
+        ];
+        let all = all.into_iter().flatten().chain(others);
+        all.chain(nodes::complaints(sources)).collect()
+    }
+
+    /// Instances that are down on hosts that are not.
+    fn instances_down(&self, sources: &Sources<'_>, hosts: &Hosts) -> Option<Finding> {
+        let on_other_host =
+            |(address, ..): &&(Address, &Group, Age)| !hosts.get(&address.ip).is_some_and(Host::is_down);
+        let down = self.down.iter().filter(on_other_host);
+        let down: Vec<_> = down
+            .filter(|(address, ..)| !is_announced(sources, address.ip))
+            .collect();
+        let text = match down.as_slice() {
+            [(address, group, ms)] => {
+                let role = if *address == group.primary {
+                    "primary"
+                } else {
+                    "replica"
+                };
+                format!("down for {}: {role} of {}", span(*ms), group.name)
+            }
+            _ => "are down".to_owned(),
+        };
+        let brief = |number| format!("{} down", are(number, "instance"));
+        finding(
+            "instance-down",
+            "instance",
+            down.iter().map(|(address, ..)| address),
+            text,
+            brief,
+        )
+    }
+
+    fn quarantined(&self) -> Option<Finding> {
+        let text = match self.quarantined.as_slice() {
+            [(_, why)] => format!("quarantined, it gets no orders: {why}"),
+            _ => "are quarantined and get no orders: cfgserver status GROUP".to_owned(),
+        };
+        let addresses = self.quarantined.iter().map(|(address, _)| address);
+        let brief = |number| format!("{} quarantined", are(number, "instance"));
+        finding("quarantined", "instance", addresses, text, brief)
+    }
+
+    fn promoted(&self) -> Option<Finding> {
+        let text = match self.promoted.as_slice() {
+            [(_, group)] => format!("was promoted beside the primary of {group}, and keeps its data: {SEE_PROMOTED}"),
+            _ => format!("were promoted beside the primaries of their groups, and keep their data: {SEE_PROMOTED}"),
+        };
+        let addresses = self.promoted.iter().map(|(address, _)| address);
+        let brief = |number| count_that(number, "instance", ["is a second primary", "are second primaries"]);
+        finding("promoted-elsewhere", "instance", addresses, text, brief)
+    }
+
+    fn only_keys(&self) -> Option<Finding> {
+        let text = match self.only_keys.as_slice() {
+            [(address, group, keys)] => format!(
+                "has {}, and the primary of {group} none: it is left as it is. To make it the primary: \
+                 cfgserver failover {group} --allow-old-data --to {address}",
+                count(*keys, "key")
+            ),
+            _ => "have keys, and the primaries of their groups none: cfgserver status GROUP".to_owned(),
+        };
+        let addresses = self.only_keys.iter().map(|(address, ..)| address);
+        let brief = |number| count_that(number, "instance", ["alone has keys", "alone have keys"]);
+        finding("only-keys", "instance", addresses, text, brief)
+    }
+
+    fn missing_keys(&self) -> Option<Finding> {
+        let text = match self.missing_keys.as_slice() {
+            [(_, group, missing)] => format!("{missing}: it is no copy of {group}"),
+            _ => "have dropped keys, and are no copies of their groups: cfgserver status GROUP".to_owned(),
+        };
+        let addresses = self.missing_keys.iter().map(|(address, ..)| address);
+        let brief = |number| count_that(number, "replica", ["has dropped keys", "have dropped keys"]);
+        finding("missing-keys", "replica", addresses, text, brief)
+    }
+
+    fn outvoted(&self) -> Option<Finding> {
+        let quorum = self.outvoted.iter().map(|group| group.config.quorum).max()?;
+        let verb = if self.outvoted.len() == 1 { "asks" } else { "ask" };
+        let text = format!("{verb} for {quorum} votes, more than there are nodes: no automatic failover");
+        let names = self.outvoted.iter().map(|group| &group.name);
+        let brief = |number| format!("{} a quorum that is too high", have(number, "group"));
+        finding("quorum-too-high", "group", names, text, brief)
+    }
+
+    fn refusing_orders(&self) -> Option<Finding> {
+        let text = "SLAVEOF is refused to the nodes: no failover is possible".to_owned();
+        let brief = |number| count_that(number, "group", ["refuses SLAVEOF", "refuse SLAVEOF"]);
+        finding("refuses-orders", "group", self.refusing_orders.iter(), text, brief)
+    }
+
+    /// What should be known.
+    pub(super) fn notes(&self, sources: &Sources<'_>, groups: &[GroupRow], nodes: &[NodeRow]) -> Vec<Finding> {
+        let mut notes = drains::notes(sources, groups);
+        if let Some((group, ms)) = self.silent.iter().max_by_key(|(_, ms)| *ms) {
+            let names: Vec<&GroupName> = self.silent.iter().map(|(group, _)| &group.name).collect();
+            let (silent, limit) = (span(*ms), span(group.config.down_after_ms));
+            let primary = if names.len() == 1 {
+                "its primary has"
+            } else {
+                "primaries have"
+            };
+            let text = format!(
+                "{}: {primary} not replied for {silent}; after {limit} it counts as down",
+                subject(&names)
+            );
+            notes.push(note("primary-silent", "note", text, &names));
+        }
+        for (end, names) in &self.off {
+            let end = end.map(|end| format!(" {}", until(end, sources.times.wall)));
+            let by = decided(sources, names, "failover");
+            let text = format!("{}: failover off{}{by}", subject(names), end.unwrap_or_default());
+            notes.push(note("failover-off", "override", text, names));
+        }
+        if !self.observed.is_empty() {
+            let by = decided(sources, &self.observed, "mode");
+            let text = format!(
+                "{}: mode observe, no failover by the nodes{by} (to end it: cfgserver import --mode manage --apply)",
+                subject(&self.observed)
+            );
+            notes.push(note("observed", "override", text, &self.observed));
+        }
+        if let Some((_, sentinel)) = self.foreign.first() {
+            let names: Vec<_> = self.foreign.iter().map(|(name, _)| *name).collect();
+            let text = format!(
+                "{}: a Sentinel at {sentinel} watches too, and may fail over",
+                subject(&names)
+            );
+            notes.push(note("foreign-sentinel", "note", text, &names));
+        }
+        if !self.warned.is_empty() {
+            let group = if let [name] = self.warned.as_slice() {
+                name.as_str()
+            } else {
+                "GROUP"
+            };
+            let text = format!(
+                "{}: settings or permissions to correct: cfgserver status {group}",
+                subject(&self.warned)
+            );
+            notes.push(note("warning", "note", text, &self.warned));
+        }
+        notes.extend(nodes::notes(sources, nodes));
+        notes
+    }
+}
+
+/// How long a primary that does not count as down yet has not replied, if that is long. Other nodes than the leader may ask it once
+/// a minute.
+fn silent_ms(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<Age> {
+    let primary = seen.get(&group.primary).filter(|_| sources.node.leads())?;
+    let ms = sources.now.since(primary.ok_reply_at);
+    (primary.verdict == Verdict::Up && ms >= SILENT_MS_MIN).then_some(ms)
+}
+
+/// `, admin1, "INC-4711"`: by whom an option got its value, if that was one operator for one reason.
+fn decided(sources: &Sources<'_>, names: &[&GroupName], option: &str) -> String {
+    if !sources.names_users {
+        return String::new();
+    }
+    let history = sources.state.history();
+    let authors = names.iter().take(AUTHORS_COMPARED).map(|name| {
+        let (_, record) = history.latest(ObjectKind::Group, name.as_str(), option)?;
+        let by = record.by.as_ref()?;
+        Some((by.short_name(), by.reason.clone()))
+    });
+    let mut authors: Vec<_> = authors.collect();
+    authors.dedup();
+    match authors.as_slice() {
+        [Some((name, reason))] if reason.is_empty() => format!(", {name}"),
+        [Some((name, reason))] => format!(", {name}, \"{reason}\""),
+        _ => String::new(),
+    }
+}
+
+/// `orders-17`, or `12 groups`.
+pub(super) fn subject(names: &[&GroupName]) -> String {
+    match names {
+        [name] => name.to_string(),
+        several => count(several.len() as u64, "group"),
+    }
+}
+
+pub(super) fn note(kind: &str, what: &str, text: String, names: &[&GroupName]) -> Finding {
+    Finding {
+        kind: kind.to_owned(),
+        what: what.to_owned(),
+        text,
+        brief: String::new(),
+        count: names.len() as u64,
+        names: names.iter().take(NAMES_MAX).map(ToString::to_string).collect(),
+    }
+}
+
+/// One line for all things of a kind; `None` if there are none.
+pub(super) fn finding<T: ToString>(
+    kind: &str,
+    noun: &str,
+    things: impl ExactSizeIterator<Item = T>,
+    text: String,
+    brief: impl Fn(u64) -> String,
+) -> Option<Finding> {
+    let number = things.len() as u64;
+    let names: Vec<String> = things.take(NAMES_MAX).map(|thing| thing.to_string()).collect();
+    let what = match names.as_slice() {
+        [] => return None,
+        [name] => format!("{noun} {name}"),
+        _ => count(number, noun),
+    };
+    Some(Finding {
+        kind: kind.to_owned(),
+        what,
+        text,
+        brief: brief(number),
+        count: number,
+        names,
+    })
+}
+
+/// One line for groups that `attention` has.
+fn of_groups(kind: &str, groups: &[&GroupRow], text: String, brief: impl Fn(u64) -> String) -> Option<Finding> {
+    let finding = finding(kind, "group", groups.iter().map(|row| &row.name), text, brief)?;
+    Some(Finding {
+        names: Vec::new(),
+        ..finding
+    })
+}
+
+fn without_primary(groups: Vec<&GroupRow>) -> Option<Finding> {
+    let text = match groups.as_slice() {
+        [row] => {
+            let since = row.condition.down_ms.map(|ms| format!(" for {}", span(ms)));
+            format!("has no primary{}: {}", since.unwrap_or_default(), row.condition.reason)
+        }
+        _ => format!("have no primary: {SEE_GROUPS}"),
+    };
+    let brief = |number| format!("{} no primary", have(number, "group"));
+    of_groups("no-primary", &groups, text, brief)
+}
+
+fn one_copy(groups: Vec<&GroupRow>) -> Option<Finding> {
+    // A replica that may not be promoted is a copy.
+    let alone = groups.iter().all(|row| row.condition.copies <= 1);
+    let text = match (groups.as_slice(), alone) {
+        ([row], true) => format!("has one copy and cannot fail over: {}", row.condition.reason),
+        ([row], false) => format!("cannot fail over: {}", row.condition.reason),
+        (_, true) => format!("have one copy and cannot fail over: {SEE_GROUPS}"),
+        (_, false) => format!("cannot fail over: {SEE_GROUPS}"),
+    };
+    let brief = |number| match alone {
+        true => format!("{} one copy", have(number, "group")),
+        false => format!("{} cannot fail over", count(number, "group")),
+    };
+    of_groups("one-copy", &groups, text, brief)
+}
+
+fn unknown(groups: Vec<&GroupRow>) -> Option<Finding> {
+    let reason = groups.first().map(|row| row.condition.reason.clone())?;
+    let text = match groups.iter().all(|row| row.condition.reason == reason) {
+        true => format!("cannot be judged: {reason}"),
+        false => format!("cannot be judged: {SEE_GROUPS}"),
+    };
+    of_groups("unknown", &groups, text, |number| {
+        format!("{} cannot be judged", count(number, "group"))
+    })
+}
+
+fn hosts_down(sources: &Sources<'_>, hosts: &Hosts) -> Option<Finding> {
+    let down = hosts.iter().filter(|(_, host)| host.is_down());
+    let down: Vec<_> = down.filter(|(ip, _)| !is_announced(sources, **ip)).collect();
+    let mut all = Host::default();
+    down.iter().for_each(|(_, host)| all.join(host));
+    let (verb, its) = if down.len() == 1 {
+        ("", "its")
+    } else {
+        ("are ", "their")
+    };
+    let since = span(sources.now.since(all.down_since));
+    let text = format!(
+        "{verb}down for {since}: {} instances; {}",
+        all.instances,
+        fate(&all, its)
+    );
+    let brief = |number| format!("{} down", are(number, "host"));
+    finding("host-down", "host", down.iter().map(|(ip, _)| ip), text, brief)
+}
+
+/// What became of the primaries of hosts that are down.
+fn fate(host: &Host, its: &str) -> String {
+    let within = span(host.replaced_ms);
+    match (host.replaced, host.lost) {
+        (0, 0) => "none was a primary".to_owned(),
+        (1, 0) => format!("{its} primary was replaced within {within}"),
+        (replaced, 0) => format!("{its} {replaced} primaries were replaced within {within}"),
+        (0, 1) => format!("{its} primary has not been replaced"),
+        (0, lost) => format!("{its} {lost} primaries have not been replaced"),
+        (replaced, lost) => {
+            let all = replaced + lost;
+            format!("{replaced} of {its} {all} primaries were replaced within {within}, {lost} were not")
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! What is gathered from every group of a fleet. With thousands of groups this takes long, so several threads share them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Group, Role, Sighting, Verdict, Work};
+use cfgserver_state::{Regions, Zones};
+
+use super::findings::Found;
+use super::hosts::HostParts;
+use super::judge::{is_ok, judge};
+use super::places::Places;
+use super::regions::RegionParts;
+use super::{GroupHealth, GroupRow, PART_GROUPS, Sources};
+
+/// What is gathered from some groups.
+#[derive(Default)]
+pub(super) struct Gathered<'a> {
+    /// The health of each group, in the order of their names.
+    pub(super) health: Vec<(&'a Group, GroupHealth)>,
+    /// The groups that are not ok.
+    pub(super) attention: Vec<GroupRow>,
+    pub(super) instances: InstanceCounts,
+    pub(super) hosts: HostParts,
+    pub(super) found: Found<'a>,
+    pub(super) places: Places<'a>,
+    pub(super) regions: RegionParts<'a>,
+}
+
+/// Instances by what the node sees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct InstanceCounts {
+    /// They answer.
+    pub up: u64,
+    /// They do not.
+    pub down: u64,
+    /// The node cannot tell.
+    pub unknown: u64,
+    /// Replicas that copy all data of their primary.
+    pub syncing: u64,
+    pub down_primaries: u64,
+}
+
+impl<'a> Gathered<'a> {
+    pub(super) fn new(sources: &Sources<'a>, zones: &Zones<'a>, regions: Option<&Regions<'a>>) -> Self {
+        let electorate = sources.state.electorate().count().max(1);
+        let groups: Vec<&Arc<Group>> = sources.state.groups_by_name().collect();
+        let chunks = groups.chunks(PART_GROUPS);
+        let mut parts: Vec<Self> = chunks.clone().map(|_| Self::default()).collect();
+        let works = parts.iter_mut().zip(chunks).map(|(part, groups)| {
+            let look = move || {
+                sources.each_of(groups, |group, seen| {
+                    part.add(sources, zones, electorate, group, seen);
+                    if let Some(regions) = regions {
+                        part.regions.add(sources, regions, group, seen);
+                    }
+                });
+            };
+            Box::new(look) as Work<'_>
+        });
+        sources.sightings.run_all(works.collect());
+        let all = parts.into_iter().reduce(|mut all, part| {
+            all.append(part);
+            all
+        });
+        all.unwrap_or_default()
+    }
+
+    fn add(
+        &mut self,
+        sources: &Sources<'a>,
+        zones: &Zones<'a>,
+        electorate: usize,
+        group: &'a Group,
+        seen: &BTreeMap<Address, Sighting>,
+    ) {
+        let condition = match is_ok(sources, group, seen) {
+            true => None,
+            false => Some(judge(sources, group, seen).0),
+        };
+        let health = condition.as_ref().map_or(GroupHealth::Ok, |condition| condition.health);
+        self.health.push((group, health));
+        self.instances.add(group, seen);
+        self.hosts.add(sources, group, seen);
+        self.found.add(sources, group, seen, electorate);
+        self.places.add(group, zones);
+        let row = condition.map(|condition| GroupRow::new(sources.state, group, condition));
+        self.attention.extend(row);
+    }
+
+    /// Adds what was gathered from the groups that follow.
+    fn append(&mut self, next: Self) {
+        let Self {
+            health,
+            attention,
+            instances,
+            hosts,
+            found,
+            places,
+            regions,
+        } = next;
+        self.health.extend(health);
+        self.attention.extend(attention);
+        self.instances.append(instances);
+        self.hosts.append(hosts);
+        self.found.append(found);
+        self.places.append(places);
+        self.regions.append(regions);
+    }
+}
+
+impl InstanceCounts {
+    fn add(&mut self, group: &Group, seen: &BTreeMap<Address, Sighting>) {
+        for address in group.members.keys() {
+            let sighting = seen.get(address);
+            match sighting.map_or(Verdict::Unknown, |sighting| sighting.verdict) {
+                Verdict::Up => self.up += 1,
+                Verdict::Down { .. } => {
+                    self.down += 1;
+                    self.down_primaries += u64::from(*address == group.primary);
+                }
+                Verdict::Unknown => self.unknown += 1,
+            }
+            let facts = sighting.and_then(|sighting| sighting.facts.as_ref());
+            let is_syncing = facts.is_some_and(|facts| facts.role == Role::Replica && facts.sync_in_progress);
+            self.syncing += u64::from(is_syncing);
+        }
+    }
+
+    fn append(&mut self, next: Self) {
+        self.up += next.up;
+        self.down += next.down;
+        self.unknown += next.unknown;
+        self.syncing += next.syncing;
+        self.down_primaries += next.down_primaries;
+    }
+}

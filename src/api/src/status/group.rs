@@ -1,0 +1,247 @@
+//! All about one group.
+
+use std::collections::BTreeMap;
+
+use cfgserver_failover::planner::{Selection, held_back};
+use cfgserver_model::{Address, Age, Group, Role, Sighting, Verdict};
+use cfgserver_state::Zones;
+use cfgserver_state::sentinel::warnings;
+use serde::{Deserialize, Serialize};
+
+use super::judge::judge;
+use super::write_refusals::write_refusals;
+use super::{Condition, MemoryUse, Source, Sources, down_since};
+
+/// A group with its instances, for programs: fields keep their names and meanings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct GroupStatus {
+    /// Which node it is from, and how old it is.
+    #[serde(flatten)]
+    pub source: Source,
+    pub name: String,
+    #[serde(flatten)]
+    pub condition: Condition,
+    /// What holds an automatic failover back; empty for nothing.
+    pub held_back: String,
+    /// Why the primary refuses writes, though it is up.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refuses_writes: Vec<String>,
+    /// What an operator should correct.
+    pub warnings: Vec<String>,
+    /// The servers of pools that have their keys here.
+    pub servers: Vec<ServerRow>,
+    /// Its instances, the primary first.
+    pub instances: Vec<InstanceRow>,
+    /// What the primary does when it is cut off.
+    pub isolated_primary: IsolatedPrimary,
+    /// Silence after which the primary counts as down, in milliseconds.
+    pub down_after_ms: Age,
+    /// Why it is not failed over, or how far its failover is, once that is added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub explained: Option<Vec<String>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ServerRow {
+    pub pool: String,
+    pub server: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct InstanceRow {
+    /// `ip:port`.
+    pub address: String,
+    /// Its host name, where it has one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub host_name: String,
+    /// Its zone; empty for none.
+    pub zone: String,
+    /// It is the primary of the group, whatever it says itself.
+    pub is_primary: bool,
+    /// The other replicas of its region copy it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_bridge: bool,
+    /// Whether it answers.
+    pub state: InstanceState,
+    /// Milliseconds since it is down; `None` if it is not.
+    pub down_ms: Option<Age>,
+    /// Bytes of the primary's stream that a replica does not have yet; `None` where that is not known.
+    pub behind_bytes: Option<u64>,
+    /// The connection of a replica to its primary works.
+    pub follows: bool,
+    /// Number of keys.
+    pub keys: Option<u64>,
+    #[serde(flatten)]
+    pub memory: MemoryUse,
+    /// Version of Redis, such as `7.0.15`, or `Valkey 9.0.1`; empty when unknown.
+    pub version: String,
+    /// Why it could not take over; empty if it could, and for the primary.
+    pub unfit: String,
+    /// Its last error; empty for none.
+    pub last_error: String,
+}
+
+/// Whether an instance answers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum InstanceState {
+    /// It answers.
+    Up,
+    /// It has been silent for too long.
+    Down,
+    /// It refuses the login of the node, or has too many clients.
+    Refuses,
+    /// Not judged yet.
+    #[default]
+    Unknown,
+}
+
+/// What a primary does that clients still reach, but neither its replicas nor the nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum IsolatedPrimary {
+    /// It goes on taking writes, which are lost: `min-replicas-to-write` is not set.
+    TakesWrites,
+    /// It soon refuses writes: `min-replicas-to-write` is set.
+    RefusesWrites,
+    /// There is no INFO of it.
+    #[default]
+    Unknown,
+}
+
+impl GroupStatus {
+    /// A group as one node sees it.
+    pub fn new(sources: &Sources<'_>, group: &Group) -> Self {
+        let state = sources.state;
+        let seen = sources.seen(group);
+        let (condition, selection) = judge(sources, group, &seen);
+        let electorate = state.electorate().count().max(1);
+        let servers = state
+            .pools_of(&group.name)
+            .iter()
+            .filter_map(|name| state.pool(name.as_str()));
+        let servers = servers.flat_map(|pool| {
+            let own = pool
+                .config
+                .servers
+                .iter()
+                .filter(move |server| server.group == group.name);
+            own.map(move |server| ServerRow {
+                pool: pool.name.to_string(),
+                server: server.name.to_string(),
+            })
+        });
+        // The row of a replica has that as its reason.
+        let quarantine = group.primary_member().and_then(|member| member.quarantine.as_ref());
+        let of_primary = quarantine.map(|why| format!("the primary is quarantined, and gets no orders: {why}"));
+        Self {
+            source: sources.source(),
+            name: group.name.to_string(),
+            held_back: held_back(group, sources.times).map_or_else(String::new, |held| held.to_string()),
+            refuses_writes: write_refusals(sources, group, &seen),
+            warnings: of_primary
+                .into_iter()
+                .chain(warnings(group, electorate, sources.sightings))
+                .collect(),
+            servers: servers.collect(),
+            instances: instance_rows(sources, group, &seen, &selection, |_| true),
+            isolated_primary: isolated(seen.get(&group.primary)),
+            down_after_ms: group.config.silence_ms(),
+            condition,
+            explained: None,
+        }
+    }
+}
+
+/// The instances of a group that are asked for, the primary first.
+pub(super) fn instance_rows(
+    sources: &Sources<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    selection: &Selection,
+    is_wanted: impl Fn(&Address) -> bool,
+) -> Vec<InstanceRow> {
+    let zones = Zones::of(sources.state);
+    let replicas = group.replicas().map(|(address, _)| address);
+    let wanted = std::iter::once(&group.primary)
+        .chain(replicas)
+        .filter(|address| is_wanted(address));
+    let rows = wanted.map(|address| InstanceRow {
+        zone: zones.of_ip(address.ip).to_owned(),
+        ..instance(sources, group, *address, seen, selection)
+    });
+    rows.collect()
+}
+
+fn instance(
+    sources: &Sources<'_>,
+    group: &Group,
+    address: Address,
+    seen: &BTreeMap<Address, Sighting>,
+    selection: &Selection,
+) -> InstanceRow {
+    let sighting = seen.get(&address);
+    let facts = |address: Address| seen.get(&address).and_then(|sighting| sighting.facts.as_deref());
+    let own = facts(address);
+    let is_primary = address == group.primary;
+    let behind_bytes = own
+        .zip(facts(group.primary))
+        .filter(|(own, _)| !is_primary && own.role == Role::Replica)
+        .map(|(own, primary)| {
+            let behind = group.behind(address, facts);
+            behind.unwrap_or_else(|| primary.primary_offset.saturating_sub(own.replica_offset))
+        });
+    let memory = own.map(|own| own.memory).unwrap_or_default();
+    InstanceRow {
+        address: address.to_string(),
+        host_name: group.hosts.get(&address).map(ToString::to_string).unwrap_or_default(),
+        zone: String::new(),
+        is_primary,
+        is_bridge: group.bridges.contains(&address),
+        state: sighting.map_or(InstanceState::Unknown, state),
+        down_ms: sighting.and_then(down_since).map(|since| sources.now.since(since)),
+        behind_bytes,
+        follows: own.is_some_and(|own| own.role == Role::Replica && group.is_linked(own, facts)),
+        keys: own.map(|own| own.keys),
+        memory: MemoryUse {
+            memory_used: memory.used,
+            memory_limit: if memory.limit == 0 {
+                memory.installed
+            } else {
+                memory.limit
+            },
+        },
+        version: own.map(|own| own.release.label()).unwrap_or_default(),
+        unfit: selection
+            .unfit
+            .get(&address)
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        last_error: sighting.map_or_else(String::new, |sighting| sighting.last_error().to_owned()),
+    }
+}
+
+fn state(sighting: &Sighting) -> InstanceState {
+    match sighting.verdict {
+        _ if sighting.locked => InstanceState::Refuses,
+        Verdict::Up => InstanceState::Up,
+        Verdict::Down { .. } => InstanceState::Down,
+        Verdict::Unknown => InstanceState::Unknown,
+    }
+}
+
+/// Redis reports the number of good replicas only while it asks for some.
+fn isolated(primary: Option<&Sighting>) -> IsolatedPrimary {
+    let Some(info) = primary.and_then(|sighting| sighting.info.as_deref()) else {
+        return IsolatedPrimary::Unknown;
+    };
+    let mut lines = info.split(|byte| *byte == b'\n');
+    if lines.any(|line| line.starts_with(b"min_slaves_good_slaves:")) {
+        IsolatedPrimary::RefusesWrites
+    } else {
+        IsolatedPrimary::TakesWrites
+    }
+}

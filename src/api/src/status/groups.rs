@@ -1,0 +1,160 @@
+//! Groups that have something in common: a part of their names, a host, or a pool.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use cfgserver_model::Group;
+use cfgserver_model::pools::{Pool, PoolName};
+use cfgserver_state::State;
+use serde::{Deserialize, Serialize};
+
+use super::group::instance_rows;
+use super::judge::judge;
+use super::{GroupHealth, GroupRow, InstanceRow, Load, Loads, Source, Sources};
+
+/// How many groups a list has.
+const ROWS_MAX: usize = 2_000;
+/// How many of them if their names are searched: nobody reads more, and further letters leave fewer.
+const FOUND_MAX: usize = 200;
+
+/// What the groups of a list have in common.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shared {
+    /// A part of the name, or of the address or host name of an instance, in small letters.
+    Text(String),
+    /// An instance on one of these hosts.
+    Hosts(BTreeSet<IpAddr>),
+    Pool(PoolName),
+    Only(Only),
+}
+
+/// Groups that somebody looks for by how they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Only {
+    Health(GroupHealth),
+    NoPool,
+}
+
+impl Only {
+    pub fn named(word: &[u8]) -> Option<Self> {
+        match word.to_ascii_lowercase().as_slice() {
+            b"no-primary" => Some(Self::Health(GroupHealth::NoPrimary)),
+            b"one-copy" => Some(Self::Health(GroupHealth::OneCopy)),
+            b"unknown" => Some(Self::Health(GroupHealth::Unknown)),
+            b"no-pool" => Some(Self::NoPool),
+            _ => None,
+        }
+    }
+}
+
+/// Groups that have something in common, for programs: fields keep their names and meanings. The worst come first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct GroupList {
+    /// Which node it is from, and how old it is.
+    #[serde(flatten)]
+    pub source: Source,
+    pub groups: Vec<ListedGroup>,
+    /// How many more there are.
+    pub left_out: u64,
+    /// The load of the pool, once it is measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
+    /// The server of the pool that is much fuller than the others, in words.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub uneven: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ListedGroup {
+    #[serde(flatten)]
+    pub row: GroupRow,
+    /// The names that it has as a server of the pool.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<String>,
+    /// Its instances on the host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<InstanceRow>,
+    /// The load of its primary, in the list of a pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<Load>,
+}
+
+impl GroupList {
+    /// The groups as one node sees them. It takes long with thousands of them.
+    pub fn new(sources: &Sources<'_>, shared: &Shared) -> Self {
+        let groups = sources.state.groups_by_name();
+        let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();
+        // The names keep their order.
+        rows.sort_by_key(|listed| listed.row.condition.health);
+        let most = match shared {
+            Shared::Text(_) => FOUND_MAX,
+            Shared::Hosts(_) | Shared::Pool(_) | Shared::Only(_) => ROWS_MAX,
+        };
+        let left_out = rows.len().saturating_sub(most) as u64;
+        rows.truncate(most);
+        Self {
+            source: sources.source(),
+            groups: rows,
+            left_out,
+            ..Self::default()
+        }
+    }
+
+    /// Adds the load to the list of a pool.
+    pub fn add_load(&mut self, state: &State, pool: &Pool, loads: &Loads) {
+        for listed in &mut self.groups {
+            let group = state.group_named(&listed.row.name);
+            listed.load = group.and_then(|group| loads.of_group(group));
+        }
+        let is_measured = self.groups.iter().any(|listed| listed.load.is_some());
+        self.load = is_measured.then(|| loads.of_pool(state, pool));
+        self.uneven = loads.uneven(state, pool);
+    }
+}
+
+fn listed(sources: &Sources<'_>, group: &Group, shared: &Shared) -> Option<ListedGroup> {
+    let pools = sources.state.pools_of(&group.name);
+    let is_listed = match shared {
+        Shared::Text(text) => has_text(group, text),
+        Shared::Hosts(hosts) => group.members.keys().any(|address| hosts.contains(&address.ip)),
+        Shared::Pool(pool) => pools.contains(pool),
+        Shared::Only(Only::NoPool) => pools.is_empty(),
+        Shared::Only(Only::Health(_)) => true,
+    };
+    if !is_listed {
+        return None;
+    }
+    let seen = sources.seen(group);
+    let (condition, selection) = judge(sources, group, &seen);
+    if matches!(shared, Shared::Only(Only::Health(health)) if condition.health != *health) {
+        return None;
+    }
+    let instances = match shared {
+        Shared::Hosts(hosts) => instance_rows(sources, group, &seen, &selection, |address| hosts.contains(&address.ip)),
+        Shared::Text(_) | Shared::Pool(_) | Shared::Only(_) => Vec::new(),
+    };
+    let servers = match shared {
+        Shared::Pool(name) => {
+            let pool = sources.state.pool(name.as_str());
+            let servers = pool.into_iter().flat_map(|pool| &pool.config.servers);
+            let own = servers.filter(|server| server.group == group.name);
+            own.map(|server| server.name.to_string()).collect()
+        }
+        Shared::Text(_) | Shared::Hosts(_) | Shared::Only(_) => Vec::new(),
+    };
+    Some(ListedGroup {
+        row: GroupRow::new(sources.state, group, condition),
+        servers,
+        instances,
+        load: None,
+    })
+}
+
+fn has_text(group: &Group, text: &str) -> bool {
+    let has = |name: &str| name.to_lowercase().contains(text);
+    has(group.name.as_str())
+        || group.members.keys().any(|address| has(&address.to_string()))
+        || group.hosts.values().any(|host| has(host.as_str()))
+}

@@ -1,0 +1,247 @@
+//! The hosts of a fleet: which instances run there, how full their memory is, and what became of the primaries of a host that
+//! went down.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cfgserver_model::{Address, Age, ClusterPicture, Group, Instant, MemorySizes, Sighting, Verdict};
+
+use super::{MemoryUse, Sources, down_since};
+
+#[derive(Debug, Default)]
+pub(super) struct Hosts(Vec<(IpAddr, Host)>);
+
+impl Hosts {
+    pub(super) fn get(&self, ip: &IpAddr) -> Option<&Host> {
+        let place = self.0.binary_search_by(|(other, _)| other.cmp(ip));
+        place.ok().map(|place| &self.0[place].1)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&IpAddr, &Host)> {
+        self.0.iter().map(|(ip, host)| (ip, host))
+    }
+}
+
+/// What single instances add to their hosts.
+#[derive(Debug, Default)]
+pub(super) struct HostParts(Vec<(IpAddr, Host)>);
+
+impl HostParts {
+    pub(super) fn add(&mut self, sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) {
+        for address in group.members.keys() {
+            let part = Host::of(seen.get(address), *address == group.primary);
+            self.0.push((address.ip, part));
+        }
+        let Some(switch) = group.switches.last().filter(|switch| switch.automatic) else {
+            return;
+        };
+        let lost = seen.get(&switch.from).filter(|sighting| down_since(sighting).is_some());
+        let replaced_ms = lost.and_then(|lost| {
+            let silent_ms = sources.now.since(lost.ok_reply_at);
+            // A switch from before that has another cause.
+            switch.at.0.checked_sub(sources.times.log.0.saturating_sub(silent_ms))
+        });
+        self.0.extend(replaced_ms.map(|replaced_ms| {
+            let part = Host {
+                replaced: 1,
+                replaced_ms,
+                ..Host::default()
+            };
+            (switch.from.ip, part)
+        }));
+    }
+
+    pub(super) fn add_redis_cluster(&mut self, picture: &ClusterPicture) {
+        for (id, node) in &picture.nodes {
+            let is_primary = picture.is_primary(id);
+            let mut part = Host {
+                instances: 1,
+                ..Host::default()
+            };
+            match (node.facts(), node.down_ms()) {
+                (Some(facts), _) => part.add_running(is_primary, Some(facts.memory)),
+                (None, Some(ms)) => {
+                    (part.down, part.down_since, part.lost) = (1, picture.at.minus(ms), u64::from(is_primary));
+                    let led = node.last.as_ref().is_some_and(|last| !last.view.own.slots.is_empty());
+                    let successor = node.shard.and_then(|shard| picture.primary(shard));
+                    if let Some((_, successor)) = successor.filter(|_| led && !is_primary) {
+                        (part.replaced, part.replaced_ms) = (1, ms.saturating_sub(successor.role_ms));
+                    }
+                }
+                (None, None) => part.unknown = 1,
+            }
+            self.0.push((node.address.ip, part));
+        }
+    }
+
+    pub(super) fn append(&mut self, next: Self) {
+        self.0.extend(next.0);
+    }
+
+    /// Puts the parts of each host together.
+    pub(super) fn join(self) -> Hosts {
+        let mut parts = self.0;
+        parts.sort_by_key(|(ip, _)| *ip);
+        parts.dedup_by(|(ip, part), (host_ip, host)| {
+            let is_same = ip == host_ip;
+            if is_same {
+                host.join(part);
+            }
+            is_same
+        });
+        Hosts(parts)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Host {
+    pub(super) instances: u64,
+    /// Instances that are down.
+    pub(super) down: u64,
+    /// Instances of which this node does not know yet whether they are up.
+    pub(super) unknown: u64,
+    /// When the last of them went down.
+    pub(super) down_since: Instant,
+    /// Primaries that are up.
+    pub(super) primaries: u64,
+    /// Replicas that are up.
+    pub(super) replicas: u64,
+    /// Primaries that went down here, and that a replica elsewhere has replaced.
+    pub(super) replaced: u64,
+    /// How long the slowest of them took, from its last sign of life on.
+    pub(super) replaced_ms: Age,
+    /// Primaries that are down and have not been replaced.
+    pub(super) lost: u64,
+    used: u64,
+    allowed: u64,
+    has_unlimited: bool,
+    installed: u64,
+}
+
+impl Host {
+    /// Whether none of its instances answers.
+    pub(super) fn is_silent(&self) -> bool {
+        self.down == self.instances && self.instances > 0
+    }
+
+    /// Whether the host itself seems to be the cause. One instance alone says nothing about its host.
+    pub(super) fn is_down(&self) -> bool {
+        self.is_silent() && self.instances > 1
+    }
+
+    pub(super) fn memory(&self) -> MemoryUse {
+        let allowed = if self.has_unlimited {
+            self.installed
+        } else {
+            self.allowed
+        };
+        let memory_limit = match self.installed {
+            0 => allowed,
+            installed => allowed.min(installed),
+        };
+        MemoryUse {
+            memory_used: self.used,
+            memory_limit,
+        }
+    }
+
+    /// Adds another part of the host, or another host.
+    pub(super) fn join(&mut self, other: &Self) {
+        self.instances += other.instances;
+        self.down += other.down;
+        self.unknown += other.unknown;
+        self.down_since = self.down_since.max(other.down_since);
+        self.primaries += other.primaries;
+        self.replicas += other.replicas;
+        self.replaced += other.replaced;
+        self.replaced_ms = self.replaced_ms.max(other.replaced_ms);
+        self.lost += other.lost;
+        self.used += other.used;
+        self.allowed += other.allowed;
+        self.has_unlimited |= other.has_unlimited;
+        self.installed = self.installed.max(other.installed);
+    }
+
+    /// The memory of an instance that is up.
+    pub(super) fn running(memory: MemorySizes) -> Self {
+        let mut part = Self::default();
+        part.add_running(false, Some(memory));
+        part
+    }
+
+    /// The part of one instance.
+    fn of(sighting: Option<&Sighting>, is_primary: bool) -> Self {
+        let mut part = Self {
+            instances: 1,
+            ..Self::default()
+        };
+        part.unknown = u64::from(sighting.is_none_or(|sighting| sighting.verdict == Verdict::Unknown));
+        if let Some(since) = sighting.and_then(down_since) {
+            part.down = 1;
+            part.down_since = since;
+            part.lost = u64::from(is_primary);
+        }
+        let Some(sighting) = sighting.filter(|sighting| sighting.verdict == Verdict::Up) else {
+            return part;
+        };
+        part.add_running(is_primary, sighting.facts.as_ref().map(|facts| facts.memory));
+        part
+    }
+
+    fn add_running(&mut self, is_primary: bool, memory: Option<MemorySizes>) {
+        self.primaries = u64::from(is_primary);
+        self.replicas = u64::from(!is_primary);
+        if let Some(memory) = memory.filter(|memory| memory.used > 0) {
+            self.used = memory.used;
+            self.allowed = memory.limit;
+            self.has_unlimited = memory.limit == 0;
+            self.installed = memory.installed;
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use cfgserver_model::testing::facts;
+    use cfgserver_model::{MemorySizes, Role};
+
+    use super::*;
+
+    fn host(sizes: &[MemorySizes]) -> Host {
+        let mut host = Host::default();
+        for memory in sizes {
+            let mut facts = facts("a", Role::Replica);
+            facts.memory = *memory;
+            let sighting = Sighting {
+                verdict: Verdict::Up,
+                facts: Some(Arc::new(facts)),
+                ..Sighting::default()
+            };
+            host.join(&Host::of(Some(&sighting), false));
+        }
+        host
+    }
+
+    #[test]
+    fn instances_may_use_their_maxmemory_but_not_more_than_the_host_has() {
+        let limits = |sizes: &[MemorySizes]| {
+            let memory = host(sizes).memory();
+            (memory.memory_used, memory.memory_limit)
+        };
+        let sizes = |used, limit, installed| MemorySizes {
+            used,
+            limit,
+            installed,
+            ..MemorySizes::default()
+        };
+        let limited = sizes(10, 40, 100);
+        assert_eq!(limits(&[limited, limited]), (20, 80));
+        assert_eq!(limits(&[limited, limited, limited]), (30, 100));
+        assert_eq!(limits(&[limited, sizes(10, 0, 100)]), (20, 100));
+        assert_eq!(limits(&[sizes(10, 0, 0)]), (10, 0));
+        assert_eq!(limits(&[MemorySizes::default()]), (0, 0));
+    }
+}

@@ -1,0 +1,232 @@
+//! What needs attention with joined pools. Only the leader knows that, from the keepers.
+
+use cfgserver_model::text::{count, span};
+use cfgserver_model::{Age, DAY_MS, Timestamp};
+use cfgserver_relay::JoinedRow;
+use cfgserver_state::keepers::{CLOCK_MS_MAX, KeeperRow};
+
+use super::{Finding, FleetStatus};
+
+/// Writes may take so long to reach the other region.
+const BEHIND_MS_MAX: Age = 10_000;
+/// Keys that differed, and writes that have lost, are shown for so long.
+const SHOWN_MS: Age = DAY_MS;
+
+impl FleetStatus {
+    pub(super) fn add_joined(&mut self, keepers: &[KeeperRow]) {
+        let (mut rows, now) = (std::mem::take(&mut self.joined), self.source.time_ms);
+        for row in &mut rows {
+            row.add(keepers);
+            self.add_problems(problems(row, now).into_iter().chain(wrong_clock(row, keepers)));
+            self.notes.extend(notes(row, now));
+            // Everybody who may see the status would see names of keys.
+            let report = &mut row.report;
+            (report.recent, report.held_keys, report.differing) = Default::default();
+        }
+        self.joined = rows;
+    }
+}
+
+fn finding(row: &JoinedRow, kind: &str, text: String, brief: &str) -> Finding {
+    Finding {
+        kind: kind.to_owned(),
+        what: format!("joined {}", row.name),
+        text,
+        brief: if brief.is_empty() {
+            String::new()
+        } else {
+            format!("joined {} {brief}", row.name)
+        },
+        count: 1,
+        names: vec![row.name.clone()],
+    }
+}
+
+fn is_recent(at: Timestamp, now: Timestamp) -> bool {
+    now.0.saturating_sub(at.0) < SHOWN_MS
+}
+
+fn problems(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
+    let (report, name, mut found) = (&row.report, &row.name, Vec::new());
+    let undecided = report.undecided.len() as u64;
+    if let Some(text) = row.decision() {
+        found.push(finding(row, "joined-undecided", text, "needs a decision"));
+    }
+    if row.stopped() > undecided {
+        let text = format!(
+            "{} of {} pass no writes on: {}",
+            row.stopped() - undecided,
+            count(row.pairs, "pair"),
+            row.why_stopped()
+        );
+        found.push(finding(row, "joined-stopped", text, "is stopped"));
+    } else if !report.faults.is_empty() {
+        found.push(finding(row, "joined-stopped", row.why_stopped(), "is held up"));
+    }
+    if report.behind_ms > BEHIND_MS_MAX {
+        let text = format!("writes of {} have not reached the other region", span(report.behind_ms));
+        found.push(finding(row, "joined-behind", text, "is behind"));
+    }
+    if report.held > 0 {
+        let text = format!(
+            "{} may differ, and no copy settles that by itself: cfgserver joined {name}",
+            count(report.held, "key")
+        );
+        found.push(finding(row, "joined-unsettled", text, "has unsettled keys"));
+    }
+    if report.differing.first().is_some_and(|last| is_recent(last.at, now)) {
+        let text = format!(
+            "{} differed without a reason, which is a defect of cfgserver: cfgserver joined {name}",
+            count(report.defects, "key")
+        );
+        found.push(finding(row, "joined-differs", text, "had keys that differed"));
+    }
+    found
+}
+
+/// The clocks of keepers decide which write is younger, and those of primaries when keys expire.
+fn wrong_clock(row: &JoinedRow, keepers: &[KeeperRow]) -> Option<Finding> {
+    let present = keepers.iter().filter(|keeper| keeper.silent_ms.is_none());
+    let times = present.filter_map(|keeper| Some((keeper.report.time?.0, keeper.report.address)));
+    let text = match (times.clone().min().zip(times.max()), row.report.wrong_clock) {
+        (Some(((earliest, slow), (latest, fast))), _) if latest - earliest > CLOCK_MS_MAX => format!(
+            "the clock of keeper {fast} is {} ahead of that of keeper {slow}: an older write can win",
+            span(latest - earliest)
+        ),
+        (_, Some((ms, primary))) => format!(
+            "the clock of {primary} differs by {} from that of the keepers: keys expire at the wrong time",
+            span(ms)
+        ),
+        _ => return None,
+    };
+    Some(finding(row, "joined-clock", text, "has a wrong clock"))
+}
+
+fn notes(row: &JoinedRow, now: Timestamp) -> Vec<Finding> {
+    let (report, mut found) = (&row.report, Vec::new());
+    if report.filling > 0 {
+        let text = format!(
+            "{} of {} being filled: a region lacks keys",
+            report.filling,
+            count(row.pairs, "pair")
+        );
+        found.push(finding(row, "joined-filling", text, ""));
+    }
+    let lost: u64 = report
+        .lost
+        .iter()
+        .filter(|lost| is_recent(lost.at, now))
+        .map(|lost| lost.writes)
+        .sum();
+    if lost > 0 {
+        let text = format!("{} lost against the other region: cfgserver lost", count(lost, "write"));
+        found.push(finding(row, "joined-outdated", text, ""));
+    }
+    if !report.unfit.is_empty() {
+        let names = Vec::from_iter(report.unfit.keys().map(String::as_str)).join(", ");
+        found.push(finding(
+            row,
+            "joined-unfit",
+            format!("writes are not passed on: {names}"),
+            "",
+        ));
+    }
+    found
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_state::keepers::KeeperReport;
+
+    use super::*;
+
+    fn kinds(report: &str) -> String {
+        let mut keeper = KeeperReport::new("10.9.0.5:6390".parse().unwrap());
+        keeper
+            .joined
+            .insert("carts".to_owned(), serde_json::from_str(report).unwrap());
+        let row = JoinedRow {
+            name: "carts".to_owned(),
+            pairs: 2,
+            ..JoinedRow::default()
+        };
+        let mut status = FleetStatus {
+            joined: vec![row],
+            ..FleetStatus::default()
+        };
+        status.source.time_ms = Timestamp(SHOWN_MS + 10);
+        status.add_keepers(&[KeeperRow {
+            report: keeper,
+            silent_ms: None,
+        }]);
+        assert!(!serde_json::to_string(&status).unwrap().contains("secret"));
+        Vec::from_iter(
+            status
+                .problems
+                .iter()
+                .chain(&status.notes)
+                .map(|found| &found.kind[7..]),
+        )
+        .join(" ")
+    }
+
+    #[test]
+    fn reports_of_relays_become_problems_and_notes() {
+        for (report, expected) in [
+            (
+                r#"{"running":1,"starting":1,"unsettled":5,"behind-ms":900,"recent":[{"key":"secret"}]}"#,
+                "",
+            ),
+            (r#"{"running":1}"#, "stopped"),
+            (
+                r#"{"running":2,"wrong-clock":[60000,{"ip":"10.1.0.1","port":6401}]}"#,
+                "clock",
+            ),
+            (r#"{"running":2,"faults":{"s1":"OOM"}}"#, "stopped"),
+            (r#"{"running":1,"failing":1,"undecided":["s2"]}"#, "undecided"),
+            (
+                r#"{"running":2,"behind-ms":11000,"held":1,"filling":1}"#,
+                "behind unsettled filling",
+            ),
+            (
+                r#"{"running":2,"defects":1,"differing":[{"at":20,"key":"secret"}]}"#,
+                "differs",
+            ),
+            (
+                r#"{"running":2,"defects":1,"differing":[{"at":5}],"lost":[{"writes":1,"at":5}]}"#,
+                "",
+            ),
+            (
+                r#"{"running":2,"lost":[{"writes":1,"at":20}],"unfit":{"FUNCTION":1}}"#,
+                "outdated unfit",
+            ),
+        ] {
+            assert_eq!(kinds(report), expected, "{report}");
+        }
+    }
+
+    #[test]
+    fn keepers_whose_clocks_differ_are_named() {
+        let keeper = |address: &str, ms| KeeperRow {
+            report: KeeperReport {
+                time: Some(Timestamp(ms)),
+                ..KeeperReport::new(address.parse().unwrap())
+            },
+            silent_ms: None,
+        };
+        let text = |ms| {
+            wrong_clock(
+                &JoinedRow::default(),
+                &[keeper("10.1.0.5:1", ms), keeper("10.9.0.5:1", 1_000)],
+            )
+            .map(|found| found.text)
+        };
+        assert_eq!(text(3_000), None);
+        assert!(
+            text(31_000)
+                .unwrap()
+                .starts_with("the clock of keeper 10.1.0.5:1 is 30 s ahead of that of keeper 10.9.0.5:1")
+        );
+    }
+}

@@ -1,0 +1,206 @@
+//! How one group is: whether it has a primary, and a replica that could take over. The planner's own functions decide that.
+
+use std::collections::BTreeMap;
+
+use cfgserver_failover::detection::Tally;
+use cfgserver_failover::planner::{
+    HeldBack, Memory, Purpose, Scene, Selection, Unfit, has_candidate, held_back, select,
+};
+use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
+use cfgserver_state::{HalfData, State};
+
+use super::{Condition, GroupHealth, GroupRow, Sources, down_since};
+
+/// How many replicas a reason names.
+const NAMED_MAX: usize = 2;
+
+/// How a group is and why, and what speaks against each replica.
+pub(super) fn judge(
+    sources: &Sources<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+) -> (Condition, Selection) {
+    let selection = look(sources, group, seen, select);
+    let health = match health(sources, group, seen, || selection.chosen.is_some()) {
+        // A node that has just started has yet to see the replicas.
+        GroupHealth::OneCopy if selection.unfit.values().any(|unfit| *unfit == Unfit::Unseen) => GroupHealth::Unknown,
+        health => health,
+    };
+    (describe(sources, group, seen, health, &selection), selection)
+}
+
+/// Whether a group is ok. Of most groups nothing else is shown, and [`judge`] takes longer.
+pub(super) fn is_ok(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> bool {
+    health(sources, group, seen, || look(sources, group, seen, has_candidate)) == GroupHealth::Ok
+}
+
+impl GroupRow {
+    pub(super) fn new(state: &State, group: &Group, condition: Condition) -> Self {
+        let pools = state.pools_of(&group.name).iter();
+        Self {
+            name: group.name.to_string(),
+            condition,
+            pools: pools.map(ToString::to_string).collect(),
+        }
+    }
+}
+
+/// Lets the planner look at the replicas of a group.
+fn look<T>(
+    sources: &Sources<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    question: fn(&Scene<'_>, &Memory, Purpose, Instant) -> T,
+) -> T {
+    let scene = Scene {
+        group,
+        sightings: seen,
+        tally: &Tally::default(),
+        elsewhere: sources.state,
+        node: sources.node.id,
+        times: sources.times,
+    };
+    let purpose = group.outage.as_ref().map_or(Purpose::Standby, |_| Purpose::Outage);
+    question(&scene, &Memory::new(sources.now), purpose, sources.now)
+}
+
+fn describe(
+    sources: &Sources<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    health: GroupHealth,
+    selection: &Selection,
+) -> Condition {
+    let primary = seen.get(&group.primary);
+    let reason = match health {
+        GroupHealth::Ok => String::new(),
+        GroupHealth::NoPrimary => why_not_replaced(sources, group, seen, selection),
+        GroupHealth::OneCopy if sources.state.half_data(group) == Some(HalfData::Lost) => {
+            let former = with_former_primary(sources, group);
+            let or = former.map(|former| format!("; {former}")).unwrap_or_default();
+            format!("the primary was restarted, maybe without its data{or}")
+        }
+        GroupHealth::OneCopy => against_replicas(selection),
+        GroupHealth::Unknown => unknown(primary).to_owned(),
+    };
+    let primary_has = u64::from(health != GroupHealth::NoPrimary);
+    Condition {
+        health,
+        primary: group.primary.to_string(),
+        down_ms: primary.and_then(down_since).map(|since| sources.now.since(since)),
+        copies: primary_has + selection.copies,
+        reason,
+    }
+}
+
+/// The health of a group whose primary is not known to serve clients; `None` if it does.
+pub(super) fn without_primary(group: &Group, seen: &BTreeMap<Address, Sighting>) -> Option<GroupHealth> {
+    let primary = seen.get(&group.primary);
+    if group.outage.is_some() || primary.and_then(down_since).is_some() {
+        return Some(GroupHealth::NoPrimary);
+    }
+    if !primary.is_some_and(|sighting| sighting.verdict == Verdict::Up) {
+        return Some(GroupHealth::Unknown);
+    }
+    // Lookups do not name it.
+    group.unproven.then_some(GroupHealth::NoPrimary)
+}
+
+fn health(
+    sources: &Sources<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    can_fail_over: impl FnOnce() -> bool,
+) -> GroupHealth {
+    if let Some(health) = without_primary(group, seen) {
+        return health;
+    }
+    if can_fail_over() || is_alone_on_purpose(sources.state, group) {
+        GroupHealth::Ok
+    } else {
+        GroupHealth::OneCopy
+    }
+}
+
+/// The fleet file gives the group a single instance: then that is how it should be.
+fn is_alone_on_purpose(state: &State, group: &Group) -> bool {
+    let applied = state.applied(group.id);
+    applied.is_some_and(|applied| applied.instances.len() == 1) && group.replicas().next().is_none()
+}
+
+fn why_not_replaced(
+    sources: &Sources<'_>,
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    selection: &Selection,
+) -> String {
+    let is_down = |address: &Address| seen.get(address).and_then(down_since).is_some();
+    let all_are_down = group.replicas().all(|(address, _)| is_down(address));
+    let follows = seen
+        .get(&group.primary)
+        .and_then(|sighting| sighting.facts.as_ref()?.primary);
+    if group.failover.is_none()
+        && selection.copies == 0
+        && let Some(former) = with_former_primary(sources, group)
+    {
+        return former;
+    }
+    if group.unproven && group.outage.is_none() && !is_down(&group.primary) {
+        let (primary, name) = (group.primary, &group.name);
+        let facts = seen.get(&primary).and_then(|sighting| sighting.facts.as_ref());
+        if facts.is_some_and(|facts| facts.loading) {
+            return format!("{primary} is loading its data");
+        }
+        let is_empty = facts.is_some_and(|facts| facts.keys == 0);
+        let or = is_empty.then(|| format!(", or accept it without keys: SENTINEL RESET {name}"));
+        return format!(
+            "since the restore, {primary} was not seen as a primary with the data of the group: apply the present fleet file{}",
+            or.unwrap_or_default()
+        );
+    }
+    match held_back(group, sources.times) {
+        _ if group.failover.is_some() => "a failover is in progress".to_owned(),
+        Some(HeldBack::NoGoodReplica) => match selection.countdown(sources.times.log) {
+            Some(when) => format!("failover {when}: {}", against_replicas(selection)),
+            None => against_replicas(selection),
+        },
+        // The brake is not what has to be repaired.
+        Some(HeldBack::Braked(_)) if all_are_down => against_replicas(selection),
+        // Somebody gave the address of a replica to SENTINEL MONITOR.
+        Some(HeldBack::NoReplica) if follows.is_some() => {
+            let other = follows.map(|other| other.to_string()).unwrap_or_default();
+            format!("it is a replica of {other}: monitor that instance instead")
+        }
+        Some(held) => held.to_string(),
+        None if group.outage.is_none() => "the quorum has not agreed on it yet".to_owned(),
+        None => "a replica is being chosen".to_owned(),
+    }
+}
+
+/// The way back to the data that a group had when it was split, while the former primary still has that.
+fn with_former_primary(sources: &Sources<'_>, group: &Group) -> Option<String> {
+    let former = sources.state.former_primary(group)?;
+    let name = &group.name;
+    Some(format!(
+        "{former} has its data as it was when the group was split: SENTINEL FAILOVER {name} ALLOW-OLD-DATA"
+    ))
+}
+
+fn against_replicas(selection: &Selection) -> String {
+    if selection.unfit.is_empty() {
+        return "no replica is known".to_owned();
+    }
+    let named = selection.unfit.iter().take(NAMED_MAX);
+    let named: Vec<String> = named.map(|(address, unfit)| format!("{address} {unfit}")).collect();
+    match selection.unfit.len().saturating_sub(NAMED_MAX) {
+        0 => named.join("; "),
+        more => format!("{}; and {more} more", named.join("; ")),
+    }
+}
+
+fn unknown(primary: Option<&Sighting>) -> &'static str {
+    match primary {
+        Some(sighting) if sighting.locked => "the primary refuses the login of the node, or has too many clients",
+        _ => "the node has not seen all instances yet",
+    }
+}

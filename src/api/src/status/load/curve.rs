@@ -1,0 +1,107 @@
+//! The load of one thing, minute by minute.
+
+use cfgserver_model::Instant;
+use serde::Serialize;
+
+use super::Load;
+
+pub(super) const MINUTES: u64 = 60;
+/// The bits of a packed number that hold its digits: it is exact up to 1,023, and within 0.1 % above.
+const DIGITS: u32 = 10;
+
+/// Requests, clients and memory in each minute, at the place of the minute in the hour. Packed: a node keeps thousands.
+type Minutes = [[u16; 3]; MINUTES as usize];
+
+#[derive(Debug, Default)]
+pub(super) struct Curve {
+    pub(super) now: Load,
+    /// `None` if only the present load is kept.
+    minutes: Option<Box<Minutes>>,
+}
+
+/// The means of the last minutes, the present one last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Hour {
+    pub requests_per_second: Vec<u64>,
+    pub clients: Vec<u64>,
+    pub memory_used: Vec<u64>,
+}
+
+pub(super) fn minute(at: Instant) -> u64 {
+    at.0 / 60_000
+}
+
+fn place(minute: u64) -> usize {
+    usize::try_from(minute % MINUTES).unwrap_or(0)
+}
+
+fn pack(number: u64) -> u16 {
+    let shift = (u64::BITS - number.leading_zeros()).saturating_sub(DIGITS);
+    u16::try_from(u64::from(shift) << DIGITS | number >> shift).unwrap_or(u16::MAX)
+}
+
+/// The middle of the numbers that are packed like this: means would sink otherwise.
+fn unpack(packed: u16) -> u64 {
+    let (shift, digits) = (packed >> DIGITS, u64::from(packed) & ((1 << DIGITS) - 1));
+    digits << shift | (1 << shift) >> 1
+}
+
+impl Curve {
+    pub(super) fn with_hour() -> Self {
+        Self {
+            now: Load::default(),
+            minutes: Some(Box::new([[0; 3]; MINUTES as usize])),
+        }
+    }
+
+    /// Adds a sample to the last of these minutes, which has so many `earlier` ones. The others had none, because the node stood still.
+    pub(super) fn add(&mut self, load: Load, minutes: std::ops::RangeInclusive<u64>, earlier: u64) {
+        self.now = load;
+        let Some(kept) = &mut self.minutes else { return };
+        let numbers = [load.requests_per_second, load.clients, load.memory.memory_used];
+        for minute in minutes.rev().take(MINUTES as usize) {
+            for (packed, number) in kept[place(minute)].iter_mut().zip(numbers) {
+                let sum = unpack(*packed).saturating_mul(earlier).saturating_add(number);
+                *packed = pack(sum.saturating_add(earlier.div_ceil(2)) / (earlier + 1));
+            }
+        }
+    }
+}
+
+impl Hour {
+    /// The sum of some curves in these minutes; empty if one of them has no hour.
+    pub(super) fn of<'a>(curves: impl Iterator<Item = &'a Curve>, minutes: std::ops::Range<u64>) -> Self {
+        let places = Vec::from_iter(minutes.map(place));
+        let mut sums = [(); 3].map(|()| vec![0_u64; places.len()]);
+        for curve in curves {
+            let Some(kept) = &curve.minutes else {
+                return Self::default();
+            };
+            for (at, place) in places.iter().enumerate() {
+                for (sums, packed) in sums.iter_mut().zip(kept[*place]) {
+                    sums[at] = sums[at].saturating_add(unpack(packed));
+                }
+            }
+        }
+        let [requests_per_second, clients, memory_used] = sums;
+        Self {
+            requests_per_second,
+            clients,
+            memory_used,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn packed_numbers_are_exact_when_small_and_close_when_large() {
+        assert!((0..1_024).all(|number| unpack(pack(number)) == number));
+        for number in [1_024, 1_025, 80_901, 3 << 30, 12_345_678_901_234, u64::MAX] {
+            assert!(unpack(pack(number)).abs_diff(number) <= number / 1_000, "{number}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Takes the load of all instances from their last INFO.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cfgserver_model::{Address, Age, Facts, Instant};
+use cfgserver_state::State;
+
+use super::curve::{Curve, minute};
+use super::{Load, Loads};
+use crate::status::hosts::Host;
+use crate::status::{MemoryUse, Sources, fleet_size};
+
+/// Further hosts have no curve, only their present load.
+const HOSTS_WITH_HOUR: usize = 2_000;
+/// A rate over less time says little.
+const RATE_MS_MIN: Age = 1_000;
+
+/// The count of requests in the last INFO of an instance that gave a rate.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counter {
+    total: u64,
+    at: Instant,
+    per_second: u64,
+}
+
+impl Counter {
+    fn after(last: Option<Self>, facts: &Facts, at: Instant) -> Self {
+        let total = facts.requests.total;
+        let per_second = match last {
+            Some(last) if at.since(last.at) < RATE_MS_MIN => return last,
+            // Without a restart or CONFIG RESETSTAT.
+            Some(last) if total >= last.total && facts.uptime_s >= at.since(last.at) / 1_000 => {
+                (total - last.total).saturating_mul(1_000) / at.since(last.at)
+            }
+            _ => facts.requests.per_second,
+        };
+        Self { total, at, per_second }
+    }
+}
+
+/// One look at all instances.
+struct Sample {
+    last: BTreeMap<Address, Counter>,
+    counters: BTreeMap<Address, Counter>,
+    hosts: BTreeMap<IpAddr, (Load, Host)>,
+}
+
+impl Sample {
+    /// An instance that does not answer keeps its memory: its data is not gone for that.
+    fn take(&mut self, address: Address, info: Option<(&Facts, Instant)>, is_down: bool) -> Load {
+        let (of_host, host) = self.hosts.entry(address.ip).or_default();
+        let Some((facts, at)) = info else {
+            return Load::default();
+        };
+        let mut load = Load {
+            memory: MemoryUse {
+                memory_used: facts.memory.used,
+                memory_limit: facts.memory.limit,
+            },
+            ..Load::default()
+        };
+        if !is_down {
+            let counter = Counter::after(self.last.get(&address).copied(), facts, at);
+            self.counters.insert(address, counter);
+            (load.requests_per_second, load.clients) = (counter.per_second, facts.clients);
+            *of_host = of_host.plus(load);
+            host.join(&Host::running(facts.memory));
+        }
+        load
+    }
+}
+
+impl Loads {
+    /// The pause between two samples. INFO is read every 10 s; a small fleet can afford to show it sooner.
+    pub fn pause_ms(state: &State) -> Age {
+        (fleet_size(state) * 2).clamp(2_000, 10_000)
+    }
+
+    pub fn sample(&mut self, sources: &Sources<'_>) {
+        let mut sample = Sample {
+            last: std::mem::take(&mut self.counters),
+            counters: BTreeMap::new(),
+            hosts: BTreeMap::new(),
+        };
+        let mut groups = BTreeMap::new();
+        sources.each_group(|group, seen| {
+            for (address, sighting) in seen {
+                let info = sighting.facts.as_deref().zip(sighting.facts_at);
+                let load = sample.take(*address, info, sighting.locked || sighting.verdict.is_down());
+                groups.extend((*address == group.primary).then_some((group.id, load)));
+            }
+        });
+        let mut clusters = BTreeMap::new();
+        for cluster in sources.state.redis_clusters() {
+            let Some(picture) = sources.sightings.redis_cluster(&cluster.name) else {
+                continue;
+            };
+            let loads = picture.nodes.iter().filter_map(|(id, node)| {
+                let info = node.last.as_ref().map(|last| (&*last.facts, last.at));
+                Some(sample.take(node.address, info, !node.is_up())).filter(|_| picture.is_primary(id))
+            });
+            clusters.insert(cluster.name.clone(), Load::sum(loads));
+        }
+        let hosts = sample.hosts.into_iter().map(|(ip, (load, host))| {
+            let memory = host.memory();
+            (ip, Load { memory, ..load })
+        });
+
+        let (first, last) = self.sampled.unwrap_or((sources.now, sources.now));
+        let now = sources.now.max(last);
+        let round = Round {
+            minutes: (minute(last) + 1).min(minute(now))..=minute(now),
+            earlier: if minute(last) == minute(now) { self.samples } else { 0 },
+        };
+        round.add(&mut self.groups, groups, usize::MAX);
+        round.add(&mut self.redis_clusters, clusters, usize::MAX);
+        round.add(&mut self.hosts, hosts.collect(), HOSTS_WITH_HOUR);
+        (self.sampled, self.samples, self.counters) = (Some((first, now)), round.earlier + 1, sample.counters);
+    }
+}
+
+/// Where a sample goes: the minutes since the last one, and how many the present minute has had.
+struct Round {
+    minutes: std::ops::RangeInclusive<u64>,
+    earlier: u64,
+}
+
+impl Round {
+    /// Things without a load are gone.
+    fn add<K: Ord>(&self, curves: &mut BTreeMap<K, Curve>, loads: BTreeMap<K, Load>, with_hour: usize) {
+        curves.retain(|key, _| loads.contains_key(key));
+        for (key, load) in loads {
+            let has_room = curves.len() < with_hour;
+            let curve = curves
+                .entry(key)
+                .or_insert_with(|| if has_room { Curve::with_hour() } else { Curve::default() });
+            // The first INFO comes a moment after the first sample: the time without it is no dip.
+            let earlier = if curve.now.memory.memory_used == 0 {
+                0
+            } else {
+                self.earlier
+            };
+            curve.add(load, self.minutes.clone(), earlier);
+        }
+    }
+}

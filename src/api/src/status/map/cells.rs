@@ -1,0 +1,195 @@
+//! The hosts of the map, with a cell for each instance; and the zones and keepers around them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_model::{Address, ClusterPicture, Group, RedisCluster, ShardNumber, Sighting, Verdict, is_default};
+use cfgserver_state::{Regions, State, Zones};
+use serde::{Serialize, Serializer};
+
+use crate::status::judge::without_primary;
+use crate::status::write_refusals::write_refusals;
+use crate::status::{GroupHealth, Sources, down_since};
+
+#[derive(Serialize)]
+pub(super) struct MapHost<'a> {
+    host: IpAddr,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    zone: &'a str,
+    #[serde(skip_serializing_if = "is_default")]
+    drained: bool,
+    /// By their ports, so that they keep their places.
+    cells: Vec<Cell<'a>>,
+}
+
+/// Written as `[port, name, state]`, with the links as a fourth item if there are any: a fleet has thousands.
+struct Cell<'a> {
+    address: Address,
+    /// Of its group or Redis Cluster.
+    name: &'a str,
+    state: CellState,
+    links: Links,
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum CellState {
+    Primary,
+    /// A primary that is up, and refuses writes.
+    Refusing,
+    /// A primary that is down, or that lookups do not name.
+    Lost,
+    Replica,
+    Bridge,
+    /// A replica that is cut off, or copies all data.
+    Behind,
+    Down,
+    /// A spare of a Redis Cluster, or a node without a shard.
+    Spare,
+    Unknown,
+}
+
+#[derive(Default, PartialEq, Serialize)]
+struct Links {
+    /// What a replica copies, unless that is the primary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copies: Option<Address>,
+    /// The keeper that copies this instance.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    feeds: Option<Address>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shard: Option<ShardNumber>,
+}
+
+impl Serialize for Cell<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (port, name, state) = (self.address.port, self.name, self.state);
+        match self.links == Links::default() {
+            true => (port, name, state).serialize(serializer),
+            false => (port, name, state, &self.links).serialize(serializer),
+        }
+    }
+}
+
+pub(super) fn hosts<'a>(sources: &Sources<'a>) -> BTreeMap<IpAddr, MapHost<'a>> {
+    let (state, mut cells) = (sources.state, Vec::new());
+    sources.each_group(|group, seen| {
+        let members = group.members.keys();
+        cells.extend(members.map(|address| member(sources, group, *address, seen)));
+    });
+    for cluster in state.redis_clusters() {
+        let picture = sources.sightings.redis_cluster(&cluster.name);
+        cells.extend(nodes(cluster, &picture.unwrap_or_default()));
+    }
+    cells.sort_by_key(|cell| cell.address);
+    let (zones, mut hosts) = (Zones::of(state), BTreeMap::new());
+    for cell in cells {
+        let host = cell.address.ip;
+        let empty = || MapHost {
+            host,
+            zone: zones.of_ip(host),
+            drained: state.is_drained(host),
+            cells: Vec::new(),
+        };
+        hosts.entry(host).or_insert_with(empty).cells.push(cell);
+    }
+    hosts
+}
+
+fn member<'a>(
+    sources: &Sources<'_>,
+    group: &'a Group,
+    address: Address,
+    seen: &BTreeMap<Address, Sighting>,
+) -> Cell<'a> {
+    let facts_of = |address: Address| seen.get(&address).and_then(|sighting| sighting.facts.as_deref());
+    let (sighting, facts, is_primary) = (seen.get(&address), facts_of(address), address == group.primary);
+    let is_down = sighting.and_then(down_since).is_some();
+    let is_up = sighting.is_some_and(|sighting| sighting.verdict == Verdict::Up);
+    let is_copy = facts.is_some_and(|facts| facts.is_receiving() && group.is_linked(facts, facts_of));
+    let state = match is_primary {
+        true if without_primary(group, seen) == Some(GroupHealth::NoPrimary) => CellState::Lost,
+        false if is_down => CellState::Down,
+        _ if !is_up => CellState::Unknown,
+        true if write_refusals(sources, group, seen).is_empty() => CellState::Primary,
+        true => CellState::Refusing,
+        false if !is_copy => CellState::Behind,
+        false if group.bridges.contains(&address) => CellState::Bridge,
+        false => CellState::Replica,
+    };
+    let facts = facts.filter(|_| is_up);
+    let keeper = |facts| group.keeper.filter(|_| group.follows_keeper(facts));
+    let feeds = |keeper: &Address| facts.is_some_and(|facts| facts.replicas.iter().any(|line| line.address == *keeper));
+    Cell {
+        address,
+        name: group.name.as_str(),
+        state,
+        links: Links {
+            copies: facts.and_then(|facts| group.followed_replica(facts).or_else(|| keeper(facts))),
+            feeds: group.keeper.filter(feeds),
+            shard: None,
+        },
+    }
+}
+
+fn nodes<'a>(cluster: &'a RedisCluster, picture: &ClusterPicture) -> Vec<Cell<'a>> {
+    let cell = |address, state, shard| Cell {
+        address,
+        name: cluster.name.as_str(),
+        state,
+        links: Links {
+            shard,
+            ..Links::default()
+        },
+    };
+    let seen = picture.nodes.iter().map(|(id, node)| {
+        let primary = node.shard.and_then(|shard| picture.primary(shard));
+        // When most nodes are dead, the others never agree on that.
+        let is_down = node.down_ms().is_some() || node.missing_ms().is_some_and(|ms| ms >= picture.node_timeout_ms);
+        let state = match picture.is_primary(id) {
+            true if is_down => CellState::Lost,
+            false if is_down => CellState::Down,
+            _ if !node.is_up() => CellState::Unknown,
+            true if node.answers().is_some_and(|answers| answers.info.is_ok) => CellState::Primary,
+            true => CellState::Refusing,
+            false => match primary {
+                Some((_, primary)) if node.copies(primary) => CellState::Replica,
+                Some(_) => CellState::Behind,
+                None => CellState::Spare,
+            },
+        };
+        cell(node.address, state, node.shard)
+    });
+    let recorded = cluster
+        .nodes
+        .values()
+        .map(|node| (node.address, CellState::Unknown, node.shard));
+    let spares = cluster.spares().map(|address| (address, CellState::Spare, None));
+    let pictured = BTreeSet::from_iter(picture.nodes.values().map(|node| node.address));
+    let unseen = recorded
+        .chain(spares)
+        .filter(|(address, ..)| !pictured.contains(address));
+    seen.chain(unseen.map(|(address, state, shard)| cell(address, state, shard)))
+        .collect()
+}
+
+#[derive(Serialize)]
+pub(super) struct Places<'a> {
+    /// Each zone with its region, which is empty in a fleet without regions.
+    zones: Vec<(&'a str, &'a str)>,
+    /// Each keeper that a group has, with its zone.
+    keepers: Vec<(Address, &'a str)>,
+}
+
+pub(super) fn places(state: &State) -> Places<'_> {
+    let (zones, regions) = (Zones::of(state), Regions::of(state));
+    let regions = regions
+        .into_iter()
+        .flat_map(Regions::names)
+        .chain(std::iter::repeat(""));
+    let keepers = BTreeSet::from_iter(state.groups().filter_map(|group| group.keeper));
+    Places {
+        zones: zones.names().zip(regions).collect(),
+        keepers: Vec::from_iter(keepers.into_iter().map(|keeper| (keeper, zones.of_ip(keeper.ip)))),
+    }
+}

@@ -1,0 +1,219 @@
+//! What is to be said of the nodes of the cluster.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::Range;
+
+use cfgserver_leader::messages::{NodeStatus, PeerStatus};
+use cfgserver_model::text::{are, count_that, have, span};
+use cfgserver_model::{Age, Complaints, DAY_MS, Node, NodeId, NodeRole};
+
+use super::drains::is_announced;
+use super::findings::{finding, note};
+use super::{Finding, NodeRow, Sources};
+
+/// A certificate is mentioned when it expires within this time, and needs attention within the shorter one.
+const EXPIRES_SOON_MS: Age = 30 * DAY_MS;
+pub(super) const EXPIRES_NOW_MS: Age = 7 * DAY_MS;
+
+const MIB: u64 = 1 << 20;
+/// The alert for a disk that is nearly full begins here, too.
+const DISK_FREE_MIN: u64 = 256 * MIB;
+
+/// Whether the host of a node is drained, and expected to be away.
+pub(super) fn is_drained(sources: &Sources<'_>, node: &Node) -> bool {
+    let host = node.host().parse::<IpAddr>();
+    host.is_ok_and(|host| is_announced(sources, host.to_canonical()))
+}
+
+/// Nodes that are silent, but for those on drained hosts.
+pub(super) fn down(sources: &Sources<'_>, nodes: &[NodeRow]) -> Option<Finding> {
+    let down: Vec<&NodeRow> = nodes.iter().filter(|node| node.down).collect();
+    let voters = sources
+        .state
+        .nodes()
+        .iter()
+        .filter(|(_, node)| node.role == NodeRole::Voter);
+    let voters: Vec<_> = voters.map(|(id, _)| *id).collect();
+    let up = voters
+        .iter()
+        .filter(|id| !down.iter().any(|node| node.id == **id))
+        .count();
+    // More than half of all voters decide.
+    let spare = match up.checked_sub(voters.len() / 2 + 1) {
+        None => "without a majority nothing fails over".to_owned(),
+        Some(0) => "no other node may fail".to_owned(),
+        Some(spare) => format!("{spare} more may fail"),
+    };
+    let down: Vec<&NodeRow> = down.into_iter().filter(|node| !node.drained).collect();
+    let text = match down.as_slice() {
+        [node] => {
+            let silent = node.contact_ms.map(|ms| format!("silent for {}", span(ms)));
+            let silent = silent.unwrap_or_else(|| "never heard".to_owned());
+            format!("{} {silent}; {spare}", node.address)
+        }
+        _ => format!("are down; {spare}"),
+    };
+    let brief = |number| format!("{} down", are(number, "node"));
+    finding("node-down", "node", down.iter().map(|node| node.id), text, brief)
+}
+
+/// Whether the disk of this node has too little free space.
+pub(super) fn is_short_of_space(node: &NodeStatus) -> bool {
+    node.lacks_room || node.disk_free.is_some_and(|bytes| bytes < DISK_FREE_MIN)
+}
+
+/// Nodes whose disks have too little free space.
+pub(super) fn without_space(sources: &Sources<'_>) -> Option<Finding> {
+    let node = sources.node;
+    // Nodes of older versions report only that their space is used up.
+    let is_short = |peer: &&PeerStatus| peer.lacks_room || peer.complaints.little_space;
+    let others = node.peers.iter().filter(is_short).map(|peer| peer.id);
+    let full: Vec<NodeId> = is_short_of_space(node)
+        .then_some(node.id)
+        .into_iter()
+        .chain(others)
+        .collect();
+    let free = node.disk_free.filter(|_| full == [node.id]);
+    let free = free.map_or_else(String::new, |bytes| format!(" ({} MiB are free)", bytes / MIB));
+    let text = match full.len() {
+        1 => format!("the disk of its data directory is nearly full{free}: it may refuse changes; free some space"),
+        _ => "the disks of their data directories are nearly full: they may refuse changes; free some space".to_owned(),
+    };
+    let brief = |number| format!("{} a full disk", have(number, "node"));
+    finding("disk-full", "node", full.iter(), text, brief)
+}
+
+/// What should be known of the nodes.
+pub(super) fn notes(sources: &Sources<'_>, nodes: &[NodeRow]) -> Vec<Finding> {
+    let away: Vec<String> = nodes
+        .iter()
+        .filter(|node| node.down && node.drained)
+        .map(|node| node.id.to_string())
+        .collect();
+    let mut notes = Vec::new();
+    if !away.is_empty() {
+        let text = match away.as_slice() {
+            [node] => format!("node {node} is away: its host is drained"),
+            nodes => format!("nodes {} are away: their hosts are drained", nodes.join(", ")),
+        };
+        notes.push(note("node-away", "drain", text, &[]));
+    }
+    notes.extend(versions(nodes));
+    notes.extend(certificates(sources, EXPIRES_NOW_MS..EXPIRES_SOON_MS));
+    if let Some(since) = sources.node.stalled_since {
+        let stalled = span(sources.now.since(since));
+        let text = format!(
+            "node {} stalled {stalled} ago, and does not judge for now",
+            sources.node.id
+        );
+        notes.push(note("stalled", "note", text, &[]));
+    }
+    notes
+}
+
+/// What nodes say is wrong with themselves, besides their disks.
+pub(super) fn complaints(sources: &Sources<'_>) -> Vec<Finding> {
+    let node = sources.node;
+    let others = node.peers.iter().filter(|peer| !peer.down);
+    // More is known of the own certificates.
+    let own = Complaints {
+        certificate: false,
+        ..node.complaints
+    };
+    let all: BTreeMap<NodeId, Complaints> = others
+        .map(|peer| (peer.id, peer.complaints))
+        .chain([(node.id, own)])
+        .collect();
+    let found = TOLD.iter().filter_map(|(kind, is_told, more, verbs)| {
+        let nodes: Vec<NodeId> = all
+            .iter()
+            .filter(|(_, told)| is_told(told))
+            .map(|(id, _)| *id)
+            .collect();
+        let verb = verbs[usize::from(nodes.len() > 1)];
+        let brief = |number| count_that(number, "node", *verbs);
+        finding(kind, "node", nodes.iter(), format!("{verb}{more}"), brief)
+    });
+    let certificates = certificates(sources, 0..EXPIRES_NOW_MS);
+    found.chain(certificates).collect()
+}
+
+/// The kind of a complaint, whether a node has it, what else is said of it, and what one node and several do.
+type Told = (&'static str, fn(&Complaints) -> bool, &'static str, [&'static str; 2]);
+const TOLD: [Told; 6] = [
+    (
+        "node-not-ready",
+        |told| told.not_ready,
+        "",
+        ["answers no lookups", "answer no lookups"],
+    ),
+    (
+        "stalled",
+        |told| told.stalls,
+        " again and again: too little CPU, or a slow disk",
+        ["stands still", "stand still"],
+    ),
+    (
+        "many-clients",
+        |told| told.many_clients,
+        ": more are soon refused (--connections-max)",
+        ["has many clients", "have many clients"],
+    ),
+    (
+        "slow-subscribers",
+        |told| told.slow_subscribers,
+        " that did not read their events",
+        ["has disconnected subscribers", "have disconnected subscribers"],
+    ),
+    (
+        "logins-denied",
+        |told| told.denied_logins,
+        " lately: ACL LOG",
+        ["got many wrong passwords", "got many wrong passwords"],
+    ),
+    (
+        "certificate",
+        |told| told.certificate,
+        " within 7 days",
+        ["has a certificate that expires", "have certificates that expire"],
+    ),
+];
+
+/// An upgrade that has not reached every node.
+fn versions(nodes: &[NodeRow]) -> Option<Finding> {
+    let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| !node.version.is_empty()) {
+        versions.entry(&node.version).or_default().push(node.id.to_string());
+    }
+    let each = versions
+        .iter()
+        .map(|(version, ids)| format!("{version} on {}", ids.join(", ")));
+    let text = format!(
+        "the nodes run different versions: {}",
+        each.collect::<Vec<_>>().join("; ")
+    );
+    (versions.len() > 1).then(|| note("versions", "upgrade", text, &[]))
+}
+
+/// The certificates of the node that expire in so many milliseconds; 0 stands for those that have expired.
+fn certificates(sources: &Sources<'_>, left_ms: Range<Age>) -> Vec<Finding> {
+    let node = sources.node.id;
+    let certificates = sources.node.certificates.all().into_iter();
+    let left = certificates.map(|(option, end)| (option, end.0.saturating_sub(sources.times.wall.0)));
+    let found = left.filter(|(_, left)| left_ms.contains(left)).map(|(option, left)| {
+        let when = match left {
+            0 => "has expired".to_owned(),
+            left => format!("expires in {}", span(left)),
+        };
+        Finding {
+            kind: "certificate".to_owned(),
+            what: format!("node {node}"),
+            text: format!("the certificate in {option} {when}"),
+            brief: format!("a certificate {when}"),
+            count: 1,
+            names: vec![option.to_owned()],
+        }
+    });
+    found.collect()
+}

@@ -1,0 +1,193 @@
+//! Groups whose instances all stand in one place: they are lost together.
+
+use std::net::IpAddr;
+
+use cfgserver_model::Group;
+use cfgserver_state::Zones;
+
+use super::findings::note;
+use super::{Finding, PlaceRow};
+
+/// What is found while all groups are looked at.
+#[derive(Debug, Default)]
+pub(super) struct Places<'a> {
+    rows: Vec<PlaceRow>,
+    hosts: Different<IpAddr>,
+    zones: Different<&'a str>,
+}
+
+#[derive(Debug, Default)]
+enum Different<T> {
+    #[default]
+    None,
+    One(T),
+    Several,
+}
+
+impl<T: PartialEq> Different<T> {
+    fn add(&mut self, value: T) {
+        match self {
+            Self::None => *self = Self::One(value),
+            Self::One(known) if *known != value => *self = Self::Several,
+            Self::One(_) | Self::Several => {}
+        }
+    }
+
+    fn append(&mut self, next: Self) {
+        match next {
+            Self::None => {}
+            Self::One(value) => self.add(value),
+            Self::Several => *self = Self::Several,
+        }
+    }
+}
+
+impl<'a> Places<'a> {
+    pub(super) fn add(&mut self, group: &Group, zones: &Zones<'a>) {
+        let (mut its_hosts, mut its_zones, mut instances) = (Different::None, Different::None, 0);
+        let members = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
+        for (address, _) in members {
+            let zone = zones.of_ip(address.ip);
+            its_hosts.add(address.ip);
+            its_zones.add(zone);
+            instances += 1;
+            self.hosts.add(address.ip);
+            if !zone.is_empty() {
+                self.zones.add(zone);
+            }
+        }
+        let (host, zone) = match (its_hosts, its_zones) {
+            (Different::One(ip), Different::One(zone)) => (ip.to_string(), zone),
+            (_, Different::One(zone)) if !zone.is_empty() => (String::new(), zone),
+            _ => return,
+        };
+        if instances > 1 {
+            self.rows.push(PlaceRow {
+                group: group.name.to_string(),
+                host,
+                zone: zone.to_owned(),
+                instances,
+            });
+        }
+    }
+
+    /// Adds what was found in the groups that follow.
+    pub(super) fn append(&mut self, next: Self) {
+        self.rows.extend(next.rows);
+        self.hosts.append(next.hosts);
+        self.zones.append(next.zones);
+    }
+
+    /// The groups that could stand apart, because the fleet has other hosts or zones; those on one host first.
+    pub(super) fn rows(self) -> Vec<PlaceRow> {
+        let has_hosts = matches!(self.hosts, Different::Several);
+        let has_zones = matches!(self.zones, Different::Several);
+        let could_stand_apart = |row: &PlaceRow| match row.host.as_str() {
+            "" => has_zones,
+            _ => has_hosts,
+        };
+        let mut rows = self.rows;
+        rows.retain(could_stand_apart);
+        rows.sort_by_key(|row| row.host.is_empty());
+        rows
+    }
+}
+
+/// A line for those on one host, and one for those in one zone.
+pub(super) fn notes(rows: &[PlaceRow]) -> Vec<Finding> {
+    let (on_host, in_zone): (Vec<&PlaceRow>, Vec<&PlaceRow>) = rows.iter().partition(|row| !row.host.is_empty());
+    let line = |kind: &str, rows: Vec<&PlaceRow>, place: &str, its: fn(&PlaceRow) -> &str| {
+        let text = match rows.as_slice() {
+            [] => return None,
+            [row] => format!("{}: all instances {place} ({})", row.group, its(row)),
+            several => format!(
+                "{} groups: all instances {place}: cfgserver status one-place",
+                several.len()
+            ),
+        };
+        let count = rows.len() as u64;
+        // The names are in the rows.
+        Some(Finding {
+            count,
+            ..note(kind, "note", text, &[])
+        })
+    };
+    let on_host = line("one-host", on_host, "on one host", |row| &row.host);
+    let in_zone = line("one-zone", in_zone, "in one zone", |row| &row.zone);
+    on_host.into_iter().chain(in_zone).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, group, member};
+    use cfgserver_model::{Address, GroupName, Timestamp};
+    use cfgserver_state::{AppliedFile, Command, Entry, FleetChange, State, apply};
+
+    use super::*;
+
+    /// The first address is in zone a, the others in zone b.
+    fn state() -> State {
+        let zone = |name: &str, network: &str| (name.to_owned(), vec![network.to_owned()]);
+        let file = AppliedFile {
+            zones: BTreeMap::from([zone("a", "10.0.0.0/31"), zone("b", "10.0.0.2/31")]),
+            ..AppliedFile::default()
+        };
+        let change = Box::new(FleetChange {
+            file: Some(file),
+            ..FleetChange::default()
+        });
+        let mut state = State::default();
+        apply(&mut state, &Entry::new(Command::ApplyFleet { change }, Timestamp(1)));
+        state
+    }
+
+    fn found(groups: &[(&str, &[Address])]) -> (Vec<String>, Vec<String>) {
+        let (state, mut places) = (state(), Places::default());
+        let zones = Zones::of(&state);
+        for (name, members) in groups {
+            let mut group = group();
+            group.name = GroupName::new(*name).unwrap();
+            group.members = members.iter().map(|address| (*address, member("a"))).collect();
+            places.add(&group, &zones);
+        }
+        let rows = places.rows();
+        let texts = notes(&rows).into_iter().map(|note| note.text).collect();
+        (rows.into_iter().map(|row| row.group).collect(), texts)
+    }
+
+    #[test]
+    fn groups_on_one_host_come_before_those_in_one_zone() {
+        let [here, there, near] = ADDRESSES;
+        let beside = Address { port: 6380, ..here };
+        let apart: (&str, &[Address]) = ("apart", &[here, there]);
+        let (groups, texts) = found(&[
+            apart,
+            ("zone", &[there, near]),
+            ("host", &[here, beside]),
+            ("one", &[near]),
+        ]);
+        assert_eq!(groups, ["host", "zone"]);
+        let expected = [
+            "host: all instances on one host (10.0.0.1)",
+            "zone: all instances in one zone (b)",
+        ];
+        assert_eq!(texts, expected);
+        let (groups, texts) = found(&[apart, ("x", &[there, near]), ("y", &[there, near])]);
+        assert_eq!(groups, ["x", "y"]);
+        assert_eq!(
+            texts,
+            ["2 groups: all instances in one zone: cfgserver status one-place"]
+        );
+    }
+
+    #[test]
+    fn a_group_that_could_not_stand_apart_is_not_named() {
+        let [here, there, near] = ADDRESSES;
+        let beside = Address { port: 6380, ..here };
+        assert_eq!(found(&[("host", &[here, beside])]).0, [""; 0], "there is no other host");
+        assert_eq!(found(&[("zone", &[there, near])]).0, [""; 0], "there is no other zone");
+    }
+}

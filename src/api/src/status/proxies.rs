@@ -1,0 +1,353 @@
+//! The proxies in the picture. The leader knows them all, so they are asked for by themselves and added afterwards.
+
+use cfgserver_model::text::{are, span};
+use cfgserver_model::{Age, NodeId, Revision};
+use cfgserver_state::proxies::{self, SILENT_MS};
+use serde::{Deserialize, Serialize};
+
+use super::drains::DRAINED;
+use super::{Finding, FleetStatus, findings, requests};
+
+/// A proxy may take so long to follow a change.
+const BEHIND_MS_MAX: Age = 10_000;
+
+/// A proxy, as `CFG PROXIES` has it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ProxyRow {
+    pub address: String,
+    /// Which program it is.
+    pub kind: String,
+    /// What it does: `connected` (without an agent), `runs`, `waits` (for its turn to restart), `hangs` (its clients get no replies)
+    /// or `fails`.
+    pub state: String,
+    /// The node that knows it.
+    pub node: NodeId,
+    /// Milliseconds since its agent reported.
+    pub silent_ms: Age,
+    pub pools: Vec<ProxyPool>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ProxyPool {
+    pub name: String,
+    /// The version that the proxy runs; 0 if it follows its groups by itself.
+    pub version: Revision,
+    /// Milliseconds since there is a newer one; 0: there is none.
+    pub behind_ms: Age,
+    /// The proxy keeps a ring that is later than that of the backup from which the cluster was restored.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub later_ring: bool,
+    /// What the proxy sends to the servers of the pool; `None` if its agent does not know that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests_per_second: Option<u64>,
+}
+
+impl From<proxies::ProxyRow> for ProxyRow {
+    fn from(row: proxies::ProxyRow) -> Self {
+        let pool = |pool: proxies::RunningPool| ProxyPool {
+            behind_ms: pool.reported_behind_ms(),
+            name: pool.name.to_string(),
+            version: pool.version,
+            later_ring: pool.outruns,
+            requests_per_second: pool.requests,
+        };
+        Self {
+            state: row.state_word().to_owned(),
+            address: row.address,
+            kind: row.kind,
+            node: row.node,
+            silent_ms: row.silent_ms,
+            pools: row.pools.into_iter().map(pool).collect(),
+        }
+    }
+}
+
+impl ProxyRow {
+    /// Milliseconds since it runs an old version of any pool; 0 if it does not.
+    pub fn behind_ms(&self) -> Age {
+        self.pools.iter().map(|pool| pool.behind_ms).max().unwrap_or(0)
+    }
+
+    /// What it sends to servers of all pools; `None` if that is not known.
+    pub fn requests_per_second(&self) -> Option<u64> {
+        sum(self.pools.iter())
+    }
+
+    /// Whether its agent has been silent for too long: nobody knows what it does, and it follows no switch.
+    pub fn is_silent(&self) -> bool {
+        self.state != "connected" && self.silent_ms >= SILENT_MS
+    }
+
+    /// Whether it serves no clients.
+    fn fails(&self) -> bool {
+        self.state == "fails" || self.hangs()
+    }
+
+    /// Whether it runs, and its clients get no replies.
+    fn hangs(&self) -> bool {
+        self.state == proxies::HANGS
+    }
+
+    /// The host on which it listens.
+    fn host(&self) -> &str {
+        let host = self.address.rsplit_once(':').map_or("", |(host, _)| host);
+        host.trim_matches(['[', ']'])
+    }
+
+    /// Whether it should have followed by now. One that waits for its turn follows failovers all the same.
+    fn is_late(&self) -> bool {
+        !self.fails() && self.state != "waits" && self.behind_ms() > BEHIND_MS_MAX && self.later_ring().is_none()
+    }
+
+    /// The pool whose ring is later here than in the cluster.
+    fn later_ring(&self) -> Option<&str> {
+        let mut pools = self.pools.iter();
+        pools.find(|pool| pool.later_ring).map(|pool| pool.name.as_str())
+    }
+}
+
+impl FleetStatus {
+    /// Whether a proxy stands on a drained host, and is expected to be away.
+    fn is_away(&self, proxy: &ProxyRow) -> bool {
+        let mut drained = self.notes.iter().filter(|note| note.kind == DRAINED);
+        drained.any(|note| note.names.iter().any(|host| host == proxy.host()))
+    }
+
+    /// Adds the proxies: to their pools, and to what needs attention.
+    pub fn add_proxies(&mut self, mut proxies: Vec<ProxyRow>) {
+        for pool in &mut self.pools {
+            let pools = proxies
+                .iter()
+                .flat_map(|proxy| proxy.pools.iter().map(move |own| (proxy, own)));
+            let own: Vec<_> = pools.filter(|(_, own)| own.name == pool.name).collect();
+            let follows = own.iter().filter(|(proxy, own)| own.behind_ms == 0 && !proxy.fails());
+            (pool.proxies, pool.proxies_following) = (own.len() as u64, follows.count() as u64);
+            pool.requests_per_second = sum(own.iter().map(|(_, own)| *own));
+        }
+        let busy = requests::too_many(&self.pools);
+        proxies.sort_by_key(|proxy| (!proxy.fails(), !proxy.is_silent(), std::cmp::Reverse(proxy.behind_ms())));
+        let (away, present): (Vec<&ProxyRow>, Vec<&ProxyRow>) = proxies.iter().partition(|proxy| self.is_away(proxy));
+        let (silent, known): (Vec<&ProxyRow>, Vec<&ProxyRow>) =
+            present.into_iter().partition(|proxy| proxy.is_silent());
+        let failed: Vec<&ProxyRow> = known.iter().copied().filter(|proxy| proxy.fails()).collect();
+        let late: Vec<&ProxyRow> = known.iter().copied().filter(|proxy| proxy.is_late()).collect();
+        let text = match failed.as_slice() {
+            [one] if one.hangs() => "runs, and does not answer its clients, says its agent",
+            [_] => "does not run, says its agent",
+            several if several.iter().any(|one| one.hangs()) => "do not run or do not answer, say their agents",
+            _ => "do not run, say their agents",
+        };
+        let failing = finding("proxy-fails", &failed, text.to_owned(), "failing");
+        let text = late.first().map_or_else(String::new, |worst| {
+            let longest = if late.len() > 1 { "up to " } else { "" };
+            format!("behind for {longest}{}", span(worst.behind_ms()))
+        });
+        let behind = finding("proxy-behind", &late, text, "behind");
+        let outrunning: Vec<&ProxyRow> = proxies.iter().filter(|proxy| proxy.later_ring().is_some()).collect();
+        let pool = outrunning
+            .first()
+            .and_then(|proxy| proxy.later_ring())
+            .unwrap_or_default();
+        let text = format!(
+            "{} the ring of pool {pool}, which is later than the backup: apply the present fleet file (cfgserver apply FILE \
+             --allow-key-moves {pool})",
+            if outrunning.len() == 1 { "keeps" } else { "keep" }
+        );
+        let later = finding("proxy-ahead", &outrunning, text, "ahead of the backup");
+        let silent = finding("proxy-silent", &silent, silent_agents(&silent), "silent");
+        let away = away.iter().filter(|proxy| proxy.is_silent() || proxy.fails()).count() as u64;
+        self.notes.extend((away > 0).then(|| {
+            let text = match away {
+                1 => "1 proxy is away: its host is drained".to_owned(),
+                some => format!("{some} proxies are away: their hosts are drained"),
+            };
+            findings::note("proxy-away", "drain", text, &[])
+        }));
+        self.add_problems(failing.into_iter().chain(later).chain(behind).chain(silent).chain(busy));
+        self.proxies = Some(proxies);
+    }
+}
+
+/// The requests per second of several pools or proxies, as far as they are known.
+fn sum<'a>(pools: impl Iterator<Item = &'a ProxyPool>) -> Option<u64> {
+    let known = pools.filter_map(|pool| pool.requests_per_second);
+    known.reduce(u64::saturating_add)
+}
+
+/// Why the agents of these proxies need attention, and what to type.
+fn silent_agents(proxies: &[&ProxyRow]) -> String {
+    let longest = proxies.iter().map(|proxy| proxy.silent_ms).max().unwrap_or(0);
+    match proxies {
+        [proxy] => format!(
+            "agent silent for {}, it follows no switch: start the agent, or, if the proxy is gone, cfgserver forget-proxy {}",
+            span(longest),
+            proxy.address
+        ),
+        _ => format!(
+            "agents silent for up to {}, they follow no switch: start the agents, or, where a proxy is gone, cfgserver \
+             forget-proxy ADDRESS",
+            span(longest)
+        ),
+    }
+}
+
+fn finding(kind: &str, proxies: &[&ProxyRow], text: String, state: &str) -> Option<Finding> {
+    let addresses = || proxies.iter().map(|proxy| &proxy.address);
+    let brief = |number| format!("{} {state}", are(number, "proxy"));
+    let finding = findings::finding(kind, "proxy", addresses(), text, brief)?;
+    Some(Finding {
+        names: addresses().cloned().collect(),
+        ..finding
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::{Health, PoolRow};
+
+    fn proxy(address: &str, state: &str, behind_ms: Age) -> ProxyRow {
+        ProxyRow {
+            address: address.to_owned(),
+            state: state.to_owned(),
+            pools: vec![ProxyPool {
+                name: "sigma".to_owned(),
+                version: 7,
+                behind_ms,
+                ..ProxyPool::default()
+            }],
+            ..ProxyRow::default()
+        }
+    }
+
+    fn status(proxies: Vec<ProxyRow>) -> FleetStatus {
+        let mut status = FleetStatus {
+            health: Health::Ok,
+            pools: vec![PoolRow {
+                name: "sigma".to_owned(),
+                ..PoolRow::default()
+            }],
+            ..FleetStatus::default()
+        };
+        status.add_proxies(proxies);
+        status
+    }
+
+    #[test]
+    fn a_proxy_that_does_not_follow_in_time_needs_attention() {
+        let well = vec![
+            proxy("a", "runs", 0),
+            proxy("b", "connected", 0),
+            proxy("c", "runs", 900),
+        ];
+        let well = status(well);
+        assert_eq!((well.health, well.problems.len()), (Health::Ok, 0));
+        assert_eq!((well.pools[0].proxies, well.pools[0].proxies_following), (3, 2));
+        let waits = status(vec![proxy("a", "waits", 300_000)]);
+        assert_eq!(waits.health, Health::Ok);
+        let late = status(vec![proxy("a", "runs", 0), proxy("b", "runs", 120_000)]);
+        assert_eq!(late.health, Health::Degraded);
+        assert_eq!(late.problems[0].what, "proxy b");
+        assert_eq!(late.problems[0].text, "behind for 2 min");
+        let failed = status(vec![proxy("a", "fails", 0), proxy("b", "fails", 0)]);
+        assert_eq!(failed.problems[0].brief, "2 proxies are failing");
+    }
+
+    #[test]
+    fn a_proxy_that_runs_and_does_not_answer_fails() {
+        let status = status(vec![proxy("a", "runs", 0), proxy("b", proxies::HANGS, 0)]);
+        assert_eq!(
+            (status.health, status.pools[0].proxies_following),
+            (Health::Degraded, 1)
+        );
+        let problem = &status.problems[0];
+        assert_eq!(
+            (problem.kind.as_str(), problem.what.as_str()),
+            ("proxy-fails", "proxy b")
+        );
+        assert_eq!(problem.text, "runs, and does not answer its clients, says its agent");
+    }
+
+    #[test]
+    fn a_pool_whose_proxies_send_more_requests_than_the_fleet_file_says_needs_attention() {
+        let sends = |address: &str, requests_per_second| {
+            let mut proxy = proxy(address, "runs", 0);
+            proxy.pools[0].requests_per_second = requests_per_second;
+            proxy
+        };
+        let limited = |requests_limit| {
+            let mut status = status(Vec::new());
+            status.pools[0].requests_limit = requests_limit;
+            status.add_proxies(vec![
+                sends("a", Some(30_000)),
+                sends("b", None),
+                sends("c", Some(21_000)),
+            ]);
+            assert_eq!(status.pools[0].requests_per_second, Some(51_000));
+            status.problems
+        };
+        assert_eq!((limited(0), limited(51_000)), (Vec::new(), Vec::new()));
+        let problem = &limited(50_000)[0];
+        assert_eq!(
+            (problem.kind.as_str(), problem.what.as_str()),
+            ("many-requests", "pool sigma")
+        );
+        let text = "gets 51000 requests per second, more than requests-per-second = 50000 of the fleet file";
+        assert_eq!(problem.text, text);
+        assert_eq!(status(vec![sends("a", None)]).pools[0].requests_per_second, None);
+    }
+
+    #[test]
+    fn a_proxy_on_a_drained_host_is_expected_to_be_away() {
+        let drained = |hosts: &[&str]| FleetStatus {
+            health: Health::Ok,
+            notes: vec![Finding {
+                kind: DRAINED.to_owned(),
+                names: hosts.iter().map(ToString::to_string).collect(),
+                ..Finding::default()
+            }],
+            ..FleetStatus::default()
+        };
+        let silent = || {
+            vec![ProxyRow {
+                silent_ms: 180_000,
+                ..proxy("10.1.0.7:22121", "runs", 0)
+            }]
+        };
+        let mut away = drained(&["10.1.0.7"]);
+        away.add_proxies(silent());
+        assert_eq!((away.health, away.problems.len()), (Health::Ok, 0));
+        assert_eq!(away.notes[1].text, "1 proxy is away: its host is drained");
+        let mut missing = drained(&["10.1.0.8"]);
+        missing.add_proxies(silent());
+        assert_eq!(missing.problems[0].kind, "proxy-silent");
+    }
+
+    #[test]
+    fn a_proxy_whose_agent_is_silent_needs_attention_whatever_was_reported_last() {
+        let silent = |state: &str, silent_ms| ProxyRow {
+            silent_ms,
+            ..proxy("a", state, 120_000)
+        };
+        for state in ["runs", "waits", "fails"] {
+            let status = status(vec![silent(state, 180_000)]);
+            assert_eq!(status.health, Health::Degraded);
+            assert_eq!(
+                (status.problems.len(), status.problems[0].kind.as_str()),
+                (1, "proxy-silent")
+            );
+            let text = &status.problems[0].text;
+            assert!(
+                text.starts_with("agent silent for 3 min") && text.ends_with("cfgserver forget-proxy a"),
+                "{text}"
+            );
+        }
+        assert_eq!(
+            status(vec![silent("connected", 180_000)]).problems[0].kind,
+            "proxy-behind"
+        );
+        assert_eq!(status(vec![silent("waits", 60_000)]).problems, []);
+    }
+}

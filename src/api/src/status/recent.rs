@@ -1,0 +1,71 @@
+//! What went wrong in the last minutes. It may be over, and its alerts still fire.
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::text::{count_that, have, lost, span};
+use cfgserver_model::{Age, GroupName, Loss, LostWrites, Revision, Timestamp};
+use cfgserver_state::Happened;
+
+use super::findings::finding;
+use super::{Finding, GroupHealth, GroupRow, Sources};
+
+/// Alerts about events look back ten minutes, from the moment at which they have seen one.
+pub(super) const RECENT_MS: Age = 11 * 60_000;
+
+/// `groups` are those that are not ok.
+pub(super) fn problems(sources: &Sources<'_>, groups: &[GroupRow]) -> Vec<Finding> {
+    [lost_writes(sources), given_up(sources, groups)]
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// For how long something has been over, if that is not long.
+fn ago(sources: &Sources<'_>, at: Timestamp) -> Option<Age> {
+    let ago_ms = sources.times.log.0.saturating_sub(at.0);
+    (ago_ms < RECENT_MS).then_some(ago_ms)
+}
+
+fn lost_writes(sources: &Sources<'_>) -> Option<Finding> {
+    let groups = sources.state.groups_by_name();
+    let recent = groups.filter_map(|group| {
+        let found: &LostWrites = group.lost.as_deref()?;
+        let has_lost = matches!(&found.loss, Loss::Counted(count) if count.writes > 0);
+        Some((&group.name, found, ago(sources, found.at).filter(|_| has_lost)?))
+    });
+    let recent: Vec<_> = recent.collect();
+    let text = match recent.as_slice() {
+        [(group, found, ms)] => format!("{}, found {} ago: cfgserver lost {group}", lost(&found.loss), span(*ms)),
+        _ => "have lost writes with a change of their primary: cfgserver lost".to_owned(),
+    };
+    let names = recent.iter().map(|(name, ..)| name);
+    finding("lost-writes", "group", names, text, |number| {
+        format!("{} lost writes", have(number, "group"))
+    })
+}
+
+/// Failovers that came to nothing. A group that still has no primary is named for that.
+fn given_up(sources: &Sources<'_>, groups: &[GroupRow]) -> Option<Finding> {
+    let down = groups
+        .iter()
+        .filter(|row| row.condition.health == GroupHealth::NoPrimary);
+    let down: BTreeSet<&str> = down.map(|row| row.name.as_str()).collect();
+    let records = sources.state.history().before(Revision::MAX);
+    let recent = records.map_while(|(_, record)| Some((record, ago(sources, record.at)?)));
+    let failed = recent.filter_map(|(record, _)| match &record.what {
+        Happened::Switched(switched) if switched.fault.is_some() => Some(&switched.group),
+        _ => None,
+    });
+    let is_meant =
+        |name: &&GroupName| !down.contains(name.as_str()) && sources.state.group_named(name.as_str()).is_some();
+    let names: BTreeSet<&GroupName> = failed.filter(is_meant).collect();
+    let text = match names.first() {
+        Some(name) if names.len() == 1 => {
+            format!("a change of its primary was given up lately: cfgserver history {name}")
+        }
+        _ => "changes of their primaries were given up lately: cfgserver history".to_owned(),
+    };
+    finding("given-up", "group", names.iter(), text, |number| {
+        count_that(number, "group", ["kept its primary", "kept their primaries"])
+    })
+}

@@ -1,0 +1,360 @@
+//! What needs attention in a Redis Cluster, and what should be known.
+
+use cfgserver_leader::planned_work::HELD_MS;
+use cfgserver_model::macros::named_enum;
+use cfgserver_model::text::{count, span};
+use cfgserver_model::{Age, ClusterNodeId, ClusterSettings, Mode, PictureNode, Presence, ShardNumber};
+use cfgserver_redis_cluster::{ClusterScene, choose_spare, lost_nodes, spare_fault, strayed_replicas};
+
+use super::places;
+use crate::status::drains::is_announced;
+use crate::status::{Finding, Sources};
+
+/// Without any node that answers, none can confirm that the others are down.
+const ALL_SILENT_MS: Age = 1_000;
+
+named_enum! {
+    /// The kinds of problems, the worst first.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub(super) enum Problem {
+        NoMajority = "cluster-no-majority",
+        PrimaryDown = "cluster-primary-down",
+        Uncovered = "cluster-slots-uncovered",
+        Disputed = "cluster-slots-disputed",
+        NewAddresses = "cluster-new-addresses",
+        Refuses = "cluster-refuses-clients",
+        Unknown = "cluster-node-unknown",
+        NodeDown = "cluster-node-down",
+        OneCopy = "cluster-one-copy",
+        Strayed = "cluster-replica-strayed",
+        Disagree = "cluster-nodes-disagree",
+        Open = "cluster-slots-open",
+        Halted = "cluster-change-given-up",
+        Retired = "cluster-former-node",
+        OnePlace = "cluster-majority-in-one-place",
+    }
+    pub(super) fn kind;
+}
+
+pub(super) fn rank(kind: &str) -> Option<Problem> {
+    Problem::ALL.into_iter().find(|problem| problem.kind() == kind)
+}
+
+pub(super) struct Findings<'a> {
+    pub(super) sources: &'a Sources<'a>,
+    pub(super) scene: &'a ClusterScene<'a>,
+    problems: Vec<(Problem, Finding)>,
+    notes: Vec<Finding>,
+}
+
+/// The problems, the worst first, and the notes.
+pub(super) fn of(sources: &Sources<'_>, scene: &ClusterScene<'_>) -> (Vec<Finding>, Vec<Finding>) {
+    let mut found = Findings {
+        sources,
+        scene,
+        problems: Vec::new(),
+        notes: Vec::new(),
+    };
+    found.majority();
+    found.slots();
+    found.slot_work();
+    found.nodes();
+    scene.picture.shards.keys().for_each(|shard| found.shard(*shard));
+    places::add(&mut found);
+    found.outsiders();
+    found.settings();
+    found.problems.sort_by_key(|(problem, _)| *problem);
+    let problems = found.problems.into_iter().map(|(_, finding)| finding);
+    (problems.collect(), found.notes)
+}
+
+fn line(kind: &str, what: String, text: String, brief: &str) -> Finding {
+    Finding {
+        kind: kind.to_owned(),
+        what,
+        text,
+        brief: brief.to_owned(),
+        count: 1,
+        names: Vec::new(),
+    }
+}
+
+impl Findings<'_> {
+    pub(super) fn problem(&mut self, problem: Problem, brief: &str, what: String, text: String) {
+        self.problems.push((problem, line(problem.kind(), what, text, brief)));
+    }
+
+    pub(super) fn note(&mut self, kind: &str, what: String, text: String) {
+        self.notes.push(line(kind, what, text, ""));
+    }
+
+    /// Whether a node is missing by plan.
+    fn is_announced(&self, node: &PictureNode) -> bool {
+        is_announced(self.sources, node.address.ip)
+    }
+
+    fn majority(&mut self) {
+        let (picture, name) = (self.scene.picture, &self.scene.cluster.name);
+        let lost = lost_nodes(picture);
+        let is_silent = |node: &PictureNode| node.missing_ms().is_some_and(|ms| ms >= ALL_SILENT_MS);
+        if picture.nodes.values().all(is_silent) {
+            let text = format!(
+                "are silent: start them. If they have new addresses: cfgserver redis-cluster takeover {name} --at HOST:PORT,..."
+            );
+            self.problem(Problem::NoMajority, "no node answers", "all nodes".to_owned(), text);
+        } else if let Some(first) = lost.first() {
+            let text = format!(
+                "answer at other addresses than their neighbours know, such as {first}: cfgserver redis-cluster takeover {name}"
+            );
+            self.problem(
+                Problem::NewAddresses,
+                "nodes have new addresses",
+                count(lost.len() as u64, "node"),
+                text,
+            );
+        } else if !picture.has_majority() {
+            let down = picture
+                .primaries()
+                .filter(|(.., node)| node.down_ms().is_some())
+                .count();
+            let what = format!("{down} of {} primaries", picture.shards.len());
+            let text = format!(
+                "are down, and the others cannot elect new ones: start them, or: cfgserver redis-cluster takeover {name}"
+            );
+            self.problem(Problem::NoMajority, "no majority", what, text);
+        }
+    }
+
+    fn nodes(&mut self) {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        let silence_ms = scene.state.config_of(&scene.cluster.config).silence_ms();
+        let is_any_up = picture.answering().next().is_some();
+        for (id, node) in &picture.nodes {
+            let what = format!("node {}", node.address);
+            match &node.presence {
+                Presence::Unknown(why) => self.problem(Problem::Unknown, "nodes cannot be read", what, why.to_string()),
+                Presence::Silent(ms) if *ms >= silence_ms && is_any_up && !self.is_announced(node) => {
+                    let text = format!(
+                        "does not answer this node for {}, and its neighbours still reach it",
+                        span(*ms)
+                    );
+                    self.problem(Problem::Unknown, "nodes cannot be read", what, text);
+                }
+                Presence::Silent(ms) if is_any_up => self.note(
+                    "cluster-node-silent",
+                    what,
+                    format!("has not answered for {}", span(*ms)),
+                ),
+                Presence::Down(ms) if self.is_announced(node) && !picture.is_primary(id) => {
+                    self.note(
+                        "cluster-node-drained",
+                        what,
+                        format!("down for {}: its host is drained", span(*ms)),
+                    );
+                }
+                Presence::Down(ms) if !picture.is_primary(id) => {
+                    let role = node
+                        .shard
+                        .map_or("in no shard".to_owned(), |shard| format!("replica of shard {shard}"));
+                    let text = format!("down for {}: {role}{}", span(*ms), self.fate(id, node));
+                    self.problem(Problem::NodeDown, "nodes are down", what, text);
+                }
+                Presence::Up
+                    if node.shard.is_none() && picture.uncovered.is_empty() && scene.cluster.work.slots.is_none() =>
+                {
+                    self.note(
+                        "cluster-node-idle",
+                        what,
+                        "has no slots, and copies no node that has".to_owned(),
+                    );
+                }
+                _ => {}
+            }
+        }
+        for (replica, _, primary) in strayed_replicas(picture) {
+            let asks = replica
+                .facts()
+                .map(|facts| format!("{}:{}", facts.primary_host, facts.primary_port));
+            let text = format!(
+                "asks {} for data, and its primary is at {}",
+                asks.unwrap_or_default(),
+                primary.address
+            );
+            self.problem(
+                Problem::Strayed,
+                "replicas ask former addresses",
+                format!("node {}", replica.address),
+                text,
+            );
+        }
+        let refusing = picture
+            .primaries()
+            .find(|(.., node)| node.answers().is_some_and(|answers| !answers.info.is_ok));
+        let is_explained = self.problems.iter().any(|(problem, _)| *problem < Problem::Refuses)
+            || picture.primaries().any(|(.., node)| node.down_ms().is_some());
+        if let Some((.., node)) = refusing.filter(|_| !is_explained) {
+            let text =
+                "refuses clients with CLUSTERDOWN: it has just started, or does not reach its neighbours".to_owned();
+            self.problem(
+                Problem::Refuses,
+                "clients are refused",
+                format!("node {}", node.address),
+                text,
+            );
+        }
+    }
+
+    /// What becomes of a replica that is down, as the end of a sentence.
+    fn fate(&self, id: &ClusterNodeId, node: &PictureNode) -> String {
+        let scene = self.scene;
+        if let Some(replacing) = scene
+            .cluster
+            .work
+            .replacing
+            .as_ref()
+            .filter(|replacing| replacing.old == *id)
+        {
+            return format!("; {} is replacing it", replacing.spare_address);
+        }
+        let Some((ms, shard)) = scene.replaced_in_ms(id).zip(node.shard) else {
+            return String::new();
+        };
+        match scene.held().map_or_else(|| choose_spare(scene, shard, id), Err) {
+            Ok(spare) => format!("; {spare} replaces it in {}", span(ms.max(1_000))),
+            Err(why) => format!("; it is not replaced: {why}"),
+        }
+    }
+
+    fn shard(&mut self, shard: ShardNumber) {
+        let picture = self.scene.picture;
+        let Some((_, primary)) = picture.primary(shard) else {
+            return;
+        };
+        let (what, replicas) = (
+            format!("shard {shard}"),
+            Vec::from_iter(picture.replicas(shard).map(|(_, node)| node)),
+        );
+        if let Some(ms) = primary.down_ms() {
+            let fate = match replicas.iter().any(|node| node.is_up()) {
+                true => "no replica was elected yet",
+                false => "no other node has its data, so it is not replaced: start it",
+            };
+            let unserved = count(primary.slots.count(), "slot");
+            let text = format!(
+                "has no primary: {} is down for {}, {unserved} unserved; {fate}",
+                primary.address,
+                span(ms)
+            );
+            return self.problem(Problem::PrimaryDown, "a primary is down", what, text);
+        }
+        // Nothing is guessed about nodes that cannot be read, and a promotion interrupts the copies for a moment.
+        let is_unknown = |node: &&PictureNode| !node.is_up() && node.down_ms().is_none();
+        let is_moving = self
+            .scene
+            .cluster
+            .work
+            .moving
+            .as_ref()
+            .is_some_and(|moving| moving.shard == shard);
+        if !primary.is_up() || is_moving || replicas.iter().any(is_unknown) || picture.copies(shard).next().is_some() {
+            return;
+        }
+        let why = match replicas.first() {
+            None => "it has no replica".to_owned(),
+            Some(node) if node.is_up() => format!("{} is not in sync", node.address),
+            Some(node) => format!("{} is down", node.address),
+        };
+        let text = format!("has one copy: {why}");
+        match replicas.iter().any(|node| self.is_announced(node)) {
+            _ if self.scene.cluster.config.shape.replicas == Some(0) => self.note(Problem::OneCopy.kind(), what, text),
+            true => self.note(Problem::OneCopy.kind(), what, text + ", on a drained host"),
+            false => self.problem(Problem::OneCopy, "shards have one copy", what, text),
+        }
+    }
+
+    /// Spares, former nodes, and work that does not go on.
+    fn outsiders(&mut self) {
+        let (scene, cluster) = (self.scene, self.scene.cluster);
+        let is_joining = |address| {
+            cluster
+                .work
+                .replacing
+                .as_ref()
+                .is_some_and(|one| one.spare_address == address)
+                || cluster.work.joining().any(|other| other == address)
+        };
+        for spare in cluster.spares().filter(|spare| !is_joining(*spare)) {
+            if let Some(why) = spare_fault(scene, spare, None) {
+                self.note("cluster-spare-unfit", format!("spare {spare}"), why);
+            }
+        }
+        for (id, address) in &cluster.work.retired {
+            let answers = scene
+                .picture
+                .outside
+                .get(address)
+                .and_then(|result| result.as_ref().ok());
+            let leaves = cluster
+                .work
+                .slots
+                .iter()
+                .any(|slots| slots.plan.leaving.contains_key(id));
+            if answers.is_some_and(|answers| answers.view.id == *id) && !leaves {
+                let text =
+                    "was replaced, and runs: it is reset once it is a replica of a shard with another copy. Or stop it"
+                        .to_owned();
+                self.problem(Problem::Retired, "a former node runs", format!("node {address}"), text);
+            }
+        }
+        if let Some(why) = scene
+            .picture
+            .waits
+            .first()
+            .filter(|_| scene.picture.waits_ms >= HELD_MS && cluster.work.is_open())
+        {
+            let text = format!("has waited for {}: {why}", span(scene.picture.waits_ms));
+            self.note("cluster-work-held", "work".to_owned(), text);
+        }
+    }
+
+    /// Settings that work against failovers or spares.
+    fn settings(&mut self) {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        let has_spares = scene.cluster.spares().next().is_some();
+        type Has<'a> = &'a dyn Fn(&ClusterSettings) -> bool;
+        let rules: [(&str, &str, Has<'_>); 4] = [
+            (
+                "cluster-allow-replica-migration yes",
+                "Redis moves replicas between shards by itself, whatever their hosts and the spares",
+                &|settings| has_spares && settings.replicas_migrate == Some(true),
+            ),
+            (
+                "cluster-replica-validity-factor 0",
+                "a replica is elected however old its data is",
+                &|settings| settings.validity_factor == Some(0),
+            ),
+            (
+                "cluster-require-full-coverage yes",
+                "one lost shard stops all others",
+                &|settings| settings.needs_all_slots == Some(true) && picture.shards.len() > 1,
+            ),
+            (
+                "cluster-replica-no-failover yes",
+                "such a replica does not take over by itself",
+                &|settings| settings.never_stands == Some(true),
+            ),
+        ];
+        for (setting, effect, has) in rules {
+            let nodes = picture
+                .answering()
+                .filter(|(_, answers)| has(&answers.settings))
+                .count() as u64;
+            if nodes > 0 {
+                self.note("cluster-setting", count(nodes, "node"), format!("{setting}: {effect}"));
+            }
+        }
+        if scene.state.config_of(&scene.cluster.config).mode == Mode::Observe {
+            self.note("observed", "mode".to_owned(), "observe: it gets no orders".to_owned());
+        }
+    }
+}

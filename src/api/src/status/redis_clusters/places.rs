@@ -1,0 +1,74 @@
+//! Nodes of a Redis Cluster that are lost together: those of one shard, and a majority of the primaries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_leader::planned_work::spread_shards;
+use cfgserver_state::Zones;
+
+use super::findings::{Findings, Problem};
+
+pub(super) fn add(found: &mut Findings<'_>) {
+    let (scene, picture) = (found.scene, found.scene.picture);
+    let zones = Zones::of(scene.state);
+    let has_zones = zones.names().nth(1).is_some();
+    let zone = |ip: IpAddr| Some(zones.of_ip(ip)).filter(|zone| has_zones && !zone.is_empty());
+    for (shard, _, primary) in picture.primaries() {
+        let (host, replicas) = (primary.address.ip, || {
+            picture.replicas(shard).map(|(_, node)| node.address)
+        });
+        let on_host = replicas().find(|replica| replica.ip == host);
+        let in_zone = replicas().find(|replica| zone(host).is_some() && zone(replica.ip) == zone(host));
+        let (kind, replica, place) = match (on_host, in_zone) {
+            (Some(replica), _) => ("one-host", replica, "on one host".to_owned()),
+            (None, Some(replica)) => ("one-zone", replica, format!("in one zone ({})", zones.of_ip(host))),
+            (None, None) => continue,
+        };
+        let text = format!("has its primary {} and the replica {replica} {place}", primary.address);
+        found.note(kind, format!("shard {shard}"), text);
+    }
+    let hosts: Vec<IpAddr> = picture.primaries().map(|(.., node)| node.address.ip).collect();
+    let places: [&dyn Fn(IpAddr) -> Option<String>; 2] = [&|ip| Some(format!("host {ip}")), &|ip| {
+        Some(format!("zone {}", zone(ip)?))
+    }];
+    let mut named = BTreeSet::new();
+    for place_of in places {
+        for (place, number) in decisive(&hosts, place_of) {
+            // A zone that has no more than such a host is no news.
+            if !named.insert(Vec::from_iter(
+                hosts.iter().map(|host| place_of(*host).as_ref() == Some(&place)),
+            )) {
+                continue;
+            }
+            let text = format!(
+                "has {number} of {} primaries: without it there is no majority, and nothing fails over",
+                hosts.len()
+            );
+            let spread: Vec<IpAddr> = spread_shards(scene).values().map(|address| address.ip).collect();
+            let is_drained = picture
+                .nodes
+                .values()
+                .any(|node| scene.state.drain(node.address.ip).is_some());
+            // Where no other distribution is better, an operator can do nothing about it tonight.
+            match decisive(&spread, place_of).is_empty() && !is_drained {
+                true => found.problem(
+                    Problem::OnePlace,
+                    "the majority is in one place",
+                    place,
+                    text + ": cfgserver balance",
+                ),
+                false => found.note(Problem::OnePlace.kind(), place, text),
+            }
+        }
+    }
+}
+
+/// The places without which the other primaries are no majority, with the number of primaries there.
+fn decisive(primaries: &[IpAddr], place_of: &dyn Fn(IpAddr) -> Option<String>) -> BTreeMap<String, usize> {
+    let mut places: BTreeMap<String, usize> = BTreeMap::new();
+    for place in primaries.iter().filter_map(|host| place_of(*host)) {
+        *places.entry(place).or_default() += 1;
+    }
+    places.retain(|_, number| primaries.len() - *number <= primaries.len() / 2);
+    places
+}

@@ -1,0 +1,158 @@
+//! The slots of a Redis Cluster in its status: those that are amiss, those that move, and the largest and hottest.
+
+use cfgserver_model::text::{count, part_of, span};
+use cfgserver_model::{Age, ClusterPicture, EarlyEnd, NotableSlots, PictureNode, SlotGoal, Slots};
+use cfgserver_redis_cluster::{ClusterScene, primary_for};
+use serde::{Deserialize, Serialize};
+
+use super::findings::{Findings, Problem};
+
+/// Gossip takes a moment, and `redis-cli --cluster reshard` opens one slot after the other.
+const PASSING_MS: Age = 5_000;
+
+/// Work on slots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct SlotChange {
+    /// What it is for, in words.
+    pub goal: String,
+    /// For how long it has been under way.
+    pub since_ms: Age,
+    pub slots_moved: u64,
+    pub slots_left: u64,
+    pub bytes_moved: u64,
+    pub bytes_left: u64,
+    /// The first and the last slot of each range that is on its way now, and between which primaries.
+    pub moving: Vec<(u16, u16)>,
+    pub from: String,
+    pub to: String,
+}
+
+impl SlotChange {
+    pub(super) fn of(scene: &ClusterScene<'_>) -> Option<Self> {
+        let (picture, work) = (scene.picture, scene.cluster.work.slots.as_ref()?);
+        let route = work.batch.as_ref().and_then(|batch| batch.route.as_ref());
+        let ends = [
+            route.and_then(|route| picture.primary(route.from)),
+            route.and_then(|route| primary_for(picture, &route.to)),
+        ];
+        let [from, to] = ends.map(|end| end.map(|(_, node)| node.address.to_string()).unwrap_or_default());
+        Some(Self {
+            goal: work.goal.to_string(),
+            since_ms: scene.times.log.0.saturating_sub(work.since.0),
+            slots_moved: work.moved.count(),
+            slots_left: work.left().count(),
+            bytes_moved: work.moved_bytes,
+            bytes_left: work.left_bytes(),
+            moving: work.batch.iter().flat_map(|batch| batch.slots.ranges()).collect(),
+            from,
+            to,
+        })
+    }
+}
+
+/// The slots that cfgserver moves without trouble. Nodes are asked one after the other, so such a slot may seem to have no owner, or two.
+pub(super) fn in_passing(scene: &ClusterScene<'_>) -> Slots {
+    let picture = scene.picture;
+    let is_well = picture.open_ms < PASSING_MS && picture.primaries().all(|(.., node)| node.is_up());
+    let work = scene.cluster.work.slots.as_ref();
+    let work = work.filter(|work| is_well && work.goal != SlotGoal::Close);
+    work.map(|work| Slots::union([&work.moved, &work.left()]))
+        .unwrap_or_default()
+}
+
+pub(super) fn most_notable(picture: &ClusterPicture) -> NotableSlots {
+    let all = || picture.notable.values().copied();
+    let largest = all().max_by_key(|one| (one.largest_slot_bytes, one.largest_slot_keys));
+    let hottest = all()
+        .max_by_key(|one| (one.hottest_slot_cpu_ms, one.hottest_slot))
+        .unwrap_or_default();
+    NotableSlots {
+        hottest_slot: hottest.hottest_slot,
+        hottest_slot_cpu_ms: hottest.hottest_slot_cpu_ms,
+        ..largest.unwrap_or_default()
+    }
+}
+
+fn slots(slots: &Slots) -> String {
+    format!("{} {slots}", if slots.count() == 1 { "slot" } else { "slots" })
+}
+
+impl Findings<'_> {
+    pub(super) fn slots(&mut self) {
+        let (picture, name, passing) = (self.scene.picture, &self.scene.cluster.name, in_passing(self.scene));
+        let [uncovered, disputed, open] =
+            [&picture.uncovered, &picture.disputed, &picture.open].map(|slots| slots.without(&passing));
+        let having = |has: &dyn Fn(&PictureNode) -> bool| {
+            let nodes = picture.nodes.values().filter(|node| has(node)).take(2);
+            Vec::from_iter(nodes.map(|node| node.address.to_string())).join(" and ")
+        };
+        if !uncovered.is_empty() {
+            let text = "uncovered: no node has them".to_owned();
+            self.problem(Problem::Uncovered, "slots are uncovered", slots(&uncovered), text);
+        }
+        if !disputed.is_empty() {
+            let owners = having(&|node| !Slots::shared([&node.slots, &disputed]).is_empty());
+            let text = format!("disputed: claimed by {owners}: cfgserver redis-cluster close {name}");
+            self.problem(Problem::Disputed, "slots are disputed", slots(&disputed), text);
+        }
+        if !open.is_empty() {
+            let nodes = having(&|node| node.answers().is_some_and(|answers| !answers.view.marks.is_empty()));
+            match picture.open_ms >= PASSING_MS {
+                true => {
+                    let text = format!(
+                        "open for {} at {nodes}: a migration has not ended: cfgserver redis-cluster close {name}",
+                        span(picture.open_ms)
+                    );
+                    self.problem(Problem::Open, "slots are open", slots(&open), text);
+                }
+                false => self.note(Problem::Open.kind(), slots(&open), format!("open at {nodes}")),
+            }
+        }
+        let first = picture.disagreeing.first().and_then(|id| picture.nodes.get(id));
+        if let Some(first) = first.filter(|_| picture.disagree_ms >= PASSING_MS && passing.is_empty()) {
+            let (what, since) = (
+                count(picture.disagreeing.len() as u64, "node"),
+                span(picture.disagree_ms),
+            );
+            let text = format!(
+                "disagree with others about slots or nodes for {since}, such as {}",
+                first.address
+            );
+            self.problem(Problem::Disagree, "nodes disagree", what, text);
+        }
+    }
+
+    pub(super) fn slot_work(&mut self) {
+        let (cluster, name) = (self.scene.cluster, &self.scene.cluster.name);
+        if let Some(change) = SlotChange::of(self.scene) {
+            let (moved, all) = (change.slots_moved, change.slots_moved + change.slots_left);
+            let mut text = format!("{} for {}", change.goal, span(change.since_ms));
+            if all > 0 {
+                let bytes = part_of(change.bytes_moved, change.bytes_moved + change.bytes_left);
+                text += &format!(": {moved} of {} have moved, {bytes}", count(all, "slot"));
+            }
+            if !change.to.is_empty() {
+                text += &format!(
+                    "; now {} from {} to {}",
+                    slots(&change.moving.into()),
+                    change.from,
+                    change.to
+                );
+            }
+            self.note("cluster-slots-move", "slots".to_owned(), text);
+        }
+        let Some(halted) = &cluster.work.halted else { return };
+        let text = match halted.goal {
+            SlotGoal::Close => halted.to_string(),
+            _ => format!("{halted}. To go on: cfgserver changes resume {name}"),
+        };
+        match halted.end {
+            EarlyEnd::Cancelled => self.note("cluster-change-cancelled", "slots".to_owned(), text),
+            EarlyEnd::Failed(_) => {
+                let text = format!("{text}. To leave it so: cfgserver changes cancel {name}");
+                self.problem(Problem::Halted, "a change was given up", "slots".to_owned(), text);
+            }
+        }
+    }
+}

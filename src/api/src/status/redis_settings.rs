@@ -1,0 +1,142 @@
+//! The settings of Redis instances in the picture. The leader asks the instances, so it is asked by itself, and what it knows is
+//! added afterwards.
+
+use cfgserver_leader::rollout::SettingsReport;
+use cfgserver_model::text::{count, count_that, span};
+use cfgserver_state::RolloutStage;
+
+use super::{Finding, FleetStatus};
+
+impl FleetStatus {
+    /// Adds how far a roll-out is, and which instances are not as wanted.
+    pub fn add_settings(&mut self, report: &SettingsReport) {
+        let differing = report
+            .settings
+            .iter()
+            .map(|setting| setting.instances)
+            .max()
+            .unwrap_or(0);
+        let stage = report.rollout.as_ref().map(|rollout| &rollout.stage);
+        let note = |kind: &str, number: u64, text: String| Finding {
+            kind: kind.to_owned(),
+            what: "settings".to_owned(),
+            text,
+            count: number,
+            ..Finding::default()
+        };
+        match stage {
+            // Somebody has corrected the instances since.
+            Some(RolloutStage::Stopped { .. }) if differing == 0 => {}
+            Some(RolloutStage::Stopped {
+                group,
+                instance,
+                reason,
+            }) => {
+                let stopped = Finding {
+                    kind: "rollout-stopped".to_owned(),
+                    what: format!("instance {instance}"),
+                    text: format!("{reason}: the roll-out of Redis settings stopped at {group}"),
+                    brief: "a roll-out of settings stopped".to_owned(),
+                    count: 1,
+                    names: vec![instance.to_string()],
+                };
+                self.add_problems([stopped].into_iter());
+            }
+            Some(RolloutStage::Soaking { first, .. }) => {
+                let left = span(report.soak_left_ms);
+                let text = format!("{} has new Redis settings, the others get them in {left}", first.group);
+                self.notes.push(note("rollout", 1, text));
+            }
+            Some(RolloutStage::Begun | RolloutStage::First(_) | RolloutStage::Rest) => {
+                let instances = count(report.instances, "instance");
+                let others = match report.paused {
+                    true => "the others wait: planned work is paused",
+                    false => "the others get them now",
+                };
+                let text = format!(
+                    "{} of {instances} have their Redis settings, {others}",
+                    report.as_wanted
+                );
+                self.notes
+                    .push(note("rollout", report.instances - report.as_wanted, text));
+            }
+            Some(RolloutStage::Done) | None if differing > 0 => {
+                let names: Vec<&str> = report.settings.iter().map(|setting| setting.setting.as_str()).collect();
+                let instances_differ = count_that(differing, "instance", ["differs", "differ"]);
+                let files = self.since_apply.as_ref().map(|last| last.files.join(" "));
+                let files = files
+                    .filter(|files| !files.is_empty())
+                    .unwrap_or_else(|| "FILE".to_owned());
+                let text = format!(
+                    "{instances_differ} from the fleet file in {}: cfgserver plan {files}",
+                    names.join(", ")
+                );
+                self.notes.push(note("settings-differ", differing, text));
+            }
+            Some(RolloutStage::Done) | None => {}
+        }
+        if let Some(first) = report.unsaved.first() {
+            let number = report.unsaved.len() as u64;
+            let instances_lose = count_that(number, "instance", ["loses", "lose"]);
+            let text = format!("{instances_lose} settings at a restart, such as {first}: CONFIG REWRITE fails");
+            self.notes.push(note("settings-unsaved", number, text));
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_leader::rollout::SettingDifference;
+    use cfgserver_model::{GroupName, Timestamp};
+    use cfgserver_state::{NewRollout, Rollout};
+
+    use super::*;
+    use crate::status::Health;
+
+    fn status(stage: RolloutStage, differing: u64) -> FleetStatus {
+        let mut status = FleetStatus {
+            health: Health::Ok,
+            ..FleetStatus::default()
+        };
+        let difference = SettingDifference {
+            setting: "timeout".to_owned(),
+            instances: differing,
+            examples: Vec::new(),
+        };
+        status.add_settings(&SettingsReport {
+            rollout: Some(Rollout {
+                begun: 7,
+                at: Timestamp(1),
+                wanted: NewRollout::default(),
+                stage,
+                unsaved: Default::default(),
+            }),
+            instances: 400,
+            as_wanted: 400 - differing,
+            settings: Some(difference).filter(|_| differing > 0).into_iter().collect(),
+            ..SettingsReport::default()
+        });
+        status
+    }
+
+    #[test]
+    fn a_roll_out_that_stopped_needs_attention_until_nothing_differs() {
+        let stopped = || RolloutStage::Stopped {
+            group: GroupName::new("orders").unwrap(),
+            instance: "10.0.0.1:6379".parse().unwrap(),
+            reason: "refused: ERR no".into(),
+        };
+        let found = status(stopped(), 3);
+        assert_eq!(found.health, Health::Degraded);
+        assert_eq!(found.problems[0].what, "instance 10.0.0.1:6379");
+        assert_eq!(status(stopped(), 0).health, Health::Ok);
+        let differs = status(RolloutStage::Done, 3);
+        assert_eq!(differs.health, Health::Ok);
+        assert_eq!(
+            differs.notes[0].text,
+            "3 instances differ from the fleet file in timeout: cfgserver plan FILE"
+        );
+        assert_eq!(status(RolloutStage::Done, 0).notes, []);
+    }
+}

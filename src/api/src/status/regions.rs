@@ -1,0 +1,221 @@
+//! How far the copies in each region are, and what it could take over.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_failover::planner::needs_upgrade;
+use cfgserver_model::text::{are, count, span};
+use cfgserver_model::{Address, Age, Facts, Group, GroupName, Role, Sighting, Verdict};
+use cfgserver_state::Regions;
+
+use super::drains::is_announced;
+use super::findings::{finding, note, subject};
+use super::{Finding, NodeRow, RegionRow, Sources};
+
+/// A replica in another region may be so far behind its primary.
+const BEHIND_MS_MAX: Age = 60_000;
+
+/// What is gathered of the regions.
+#[derive(Default)]
+pub(super) struct RegionParts<'a> {
+    rows: BTreeMap<&'a str, RegionRow>,
+    /// The groups that a region could not take over. Those whose instances there stand on drained hosts are left out.
+    lacking: BTreeMap<&'a str, Vec<&'a GroupName>>,
+    /// The groups whose primaries are not in the home of their pool.
+    away: Vec<&'a GroupName>,
+    /// The first replica that is late and cannot catch up by itself, with the reason.
+    too_old: Option<String>,
+}
+
+/// What a replica lacks.
+struct Lag {
+    bytes: u64,
+    ms: Age,
+}
+
+impl<'a> RegionParts<'a> {
+    pub(super) fn add(
+        &mut self,
+        sources: &Sources<'a>,
+        regions: &Regions<'a>,
+        group: &'a Group,
+        seen: &BTreeMap<Address, Sighting>,
+    ) {
+        let home = regions.of_ip(group.primary.ip);
+        let here = self.rows.entry(home).or_default();
+        here.primaries += 1;
+        if let Some(keeper) = group.keeper {
+            *here.keepers.entry(keeper.to_string()).or_default() += 1;
+        }
+        if let Some(own) = sources.state.home_of(&group.name).filter(|own| *own != home) {
+            self.rows.entry(own).or_default().away += 1;
+            self.away.push(&group.name);
+        }
+        let mut ready = BTreeSet::new();
+        let (mut there, mut announced) = (BTreeSet::new(), BTreeSet::new());
+        for (address, member) in group.replicas() {
+            let region = regions.of_ip(address.ip);
+            let row = self.rows.entry(region).or_default();
+            row.replicas += 1;
+            there.insert(region);
+            if is_announced(sources, address.ip) {
+                announced.insert(region);
+            }
+            let sighting = seen.get(address).filter(|sighting| sighting.verdict == Verdict::Up);
+            let facts = sighting.and_then(|sighting| sighting.facts.as_deref());
+            let Some(facts) = facts.filter(|facts| facts.role == Role::Replica && !facts.sync_in_progress) else {
+                continue;
+            };
+            let lag = lag(sources, group, *address, facts, seen);
+            let is_lost = seen
+                .get(&group.primary)
+                .is_some_and(|primary| primary.verdict.is_down());
+            let is_linked = group.is_linked(facts, |address| seen.get(&address)?.facts.as_deref());
+            if (is_linked || is_lost) && member.has_copy() {
+                row.in_sync += u64::from(is_linked);
+                ready.insert(region);
+            }
+            if lag.ms > BEHIND_MS_MAX && self.too_old.is_none() {
+                self.too_old = needs_upgrade(group, seen, *address).map(|why| format!("{address} {why}"));
+            }
+            if lag.bytes > row.behind_bytes {
+                (row.behind_bytes, row.behind_ms) = (lag.bytes, lag.ms);
+                row.furthest = group.name.to_string();
+            }
+        }
+        for region in there.into_iter().filter(|region| *region != home) {
+            let row = self.rows.entry(region).or_default();
+            row.elsewhere += 1;
+            row.ready += u64::from(ready.contains(region));
+            if !ready.contains(region) && !region.is_empty() && !announced.contains(region) {
+                self.lacking.entry(region).or_default().push(&group.name);
+            }
+        }
+    }
+
+    /// Adds what was gathered from the groups that follow.
+    pub(super) fn append(&mut self, next: Self) {
+        self.too_old = self.too_old.take().or(next.too_old);
+        self.away.extend(next.away);
+        for (region, groups) in next.lacking {
+            self.lacking.entry(region).or_default().extend(groups);
+        }
+        for (name, part) in next.rows {
+            let row = self.rows.entry(name).or_default();
+            row.primaries += part.primaries;
+            row.replicas += part.replicas;
+            row.in_sync += part.in_sync;
+            row.elsewhere += part.elsewhere;
+            row.ready += part.ready;
+            row.away += part.away;
+            if part.behind_bytes > row.behind_bytes {
+                (row.behind_bytes, row.behind_ms, row.furthest) = (part.behind_bytes, part.behind_ms, part.furthest);
+            }
+        }
+    }
+
+    /// The regions that could not replace another one, and those whose data is old.
+    pub(super) fn problems(&self) -> Vec<Finding> {
+        [self.lacking_copies(), self.behind()].into_iter().flatten().collect()
+    }
+
+    /// The note about primaries that are not at home: their clients cross the link.
+    pub(super) fn away(&self) -> Option<Finding> {
+        let text = || format!("{}: not in the home region: cfgserver region home", subject(&self.away));
+        (!self.away.is_empty()).then(|| note("away-from-home", "note", text(), &self.away))
+    }
+
+    fn lacking_copies(&self) -> Option<Finding> {
+        let text = match self.lacking.first_key_value() {
+            Some((region, groups)) if self.lacking.len() == 1 => match groups.as_slice() {
+                [group] => format!("could not take {group} over, and has no good copy of it: cfgserver status {group}"),
+                _ => format!(
+                    "could not take {} over, and has no good copies of them: cfgserver region switch {region} --check",
+                    count(groups.len() as u64, "group")
+                ),
+            },
+            _ => "could not take all groups over, and have no good copies of some: cfgserver region".to_owned(),
+        };
+        let brief = |number| format!("{} could not take over", count(number, "region"));
+        finding("region-not-ready", "region", self.lacking.keys(), text, brief)
+    }
+
+    fn behind(&self) -> Option<Finding> {
+        let rows = self.rows.iter();
+        let late = rows.filter(|(region, row)| !region.is_empty() && row.behind_ms > BEHIND_MS_MAX);
+        let late: Vec<(&&str, &RegionRow)> = late.collect();
+        let advice = self.too_old.as_deref().unwrap_or("cfgserver region");
+        let text = match late.as_slice() {
+            [(_, row)] => format!(
+                "is behind: its copy of {} lacks the writes of {}: {advice}",
+                row.furthest,
+                span(row.behind_ms)
+            ),
+            _ => format!("are behind: {advice}"),
+        };
+        let brief = |number| format!("{} behind", are(number, "region"));
+        finding(
+            "region-behind",
+            "region",
+            late.iter().map(|(region, _)| region),
+            text,
+            brief,
+        )
+    }
+
+    /// The regions in the order of their names; none without regions in the fleet file.
+    pub(super) fn rows(
+        mut self,
+        sources: &Sources<'a>,
+        regions: Option<&Regions<'a>>,
+        nodes: &[NodeRow],
+    ) -> Vec<RegionRow> {
+        let Some(regions) = regions else { return Vec::new() };
+        for name in regions.names() {
+            self.rows.entry(name).or_default();
+        }
+        let now = sources.times.log;
+        let row = |(name, mut row): (&str, RegionRow)| {
+            name.clone_into(&mut row.name);
+            for node in nodes {
+                let host = node.address.rsplit_once(':').map_or("", |(host, _)| host);
+                if regions.of_host(host.trim_matches(['[', ']'])) == name {
+                    row.nodes += 1;
+                    row.nodes_up += u64::from(!node.down);
+                }
+            }
+            let takeover = sources.state.header().takeovers.get(name);
+            if let Some(takeover) = takeover.filter(|takeover| takeover.until > now) {
+                row.taken_over_by.clone_from(&takeover.to);
+            }
+            row
+        };
+        self.rows.into_iter().map(row).collect()
+    }
+}
+
+/// By what the primary knows of it, or else by what the replica says. Both are from the last INFO.
+fn lag(
+    sources: &Sources<'_>,
+    group: &Group,
+    address: Address,
+    facts: &Facts,
+    seen: &BTreeMap<Address, Sighting>,
+) -> Lag {
+    let Some((primary, shown)) = seen
+        .get(&group.primary)
+        .and_then(|one| Some((one, one.facts.as_deref()?)))
+    else {
+        return Lag { bytes: 0, ms: 0 };
+    };
+    let behind = group.behind(address, |address| seen.get(&address)?.facts.as_deref());
+    let acknowledged = behind.map_or(0, |bytes| shown.primary_offset.saturating_sub(bytes));
+    let has = acknowledged.max(facts.replica_offset);
+    let replid = shown.lineage.as_ref().map_or("", |lineage| &lineage.replid);
+    // While the primary is away, the data grows no older than what the primary has written.
+    let at = primary.facts_at.unwrap_or(sources.now);
+    let since = primary.written.beyond(replid, has);
+    Lag {
+        bytes: shown.primary_offset.saturating_sub(has),
+        ms: since.map_or(0, |since| at.since(since)),
+    }
+}

@@ -1,0 +1,22 @@
+//! Pools that get more requests than their fleet file says. Nothing is refused: somebody has to look.
+
+use cfgserver_model::text::count_that;
+
+use super::{Finding, PoolRow, findings};
+
+/// The pools that are above their `requests-per-second`.
+pub(super) fn too_many(pools: &[PoolRow]) -> Option<Finding> {
+    let is_above = |pool: &&PoolRow| pool.requests_limit > 0 && pool.requests_per_second > Some(pool.requests_limit);
+    let above: Vec<&PoolRow> = pools.iter().filter(is_above).collect();
+    let text = match above.as_slice() {
+        [pool] => format!(
+            "gets {} requests per second, more than requests-per-second = {} of the fleet file",
+            pool.requests_per_second.unwrap_or_default(),
+            pool.requests_limit
+        ),
+        _ => "get more than requests-per-second of the fleet file: cfgserver status pools".to_owned(),
+    };
+    let brief = |number| count_that(number, "pool", ["gets too many requests", "get too many requests"]);
+    let names = above.iter().map(|pool| &pool.name);
+    findings::finding("many-requests", "pool", names, text, brief)
+}

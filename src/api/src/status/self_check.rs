@@ -1,0 +1,148 @@
+//! What a node finds wrong with itself, by the limits of the alerts.
+
+use std::collections::VecDeque;
+
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::{Age, Complaints, Instant, Timestamp};
+
+use super::nodes::{EXPIRES_NOW_MS, is_short_of_space};
+use super::recent::RECENT_MS;
+
+/// How often the totals are kept.
+const KEPT_EVERY_MS: Age = 10_000;
+/// A node that has just started is not ready at once.
+const READY_WITHIN_MS: Age = 30_000;
+/// An alert looks at some moments only, so this is less than its tenth of the time.
+const STALLED_MS_MAX: Age = RECENT_MS / 20;
+const DENIED_LOGINS_MAX: u64 = 20;
+
+/// What clients do to a node. The last two are totals since its start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientLoad {
+    pub clients: u64,
+    pub clients_max: u64,
+    pub slow_subscribers: u64,
+    pub denied_logins: u64,
+}
+
+/// Totals since the start.
+#[derive(Clone, Copy, Debug, Default)]
+struct Totals {
+    slow_subscribers: u64,
+    denied_logins: u64,
+    stalled_ms: Age,
+}
+
+/// Looks at the node again and again.
+#[derive(Debug, Default)]
+pub struct SelfCheck {
+    looked_at: Option<Instant>,
+    was_ready_at: Option<Instant>,
+    stalled_ms: Age,
+    kept: VecDeque<(Instant, Totals)>,
+}
+
+impl SelfCheck {
+    pub fn look(&mut self, node: &NodeStatus, load: &ClientLoad, now: Instant, wall: Timestamp) -> Complaints {
+        let since = now.since(self.looked_at.replace(now).unwrap_or(now));
+        if node.stalled_since.is_some() {
+            self.stalled_ms += since;
+        }
+        if node.answers() || self.was_ready_at.is_none() {
+            self.was_ready_at = Some(now);
+        }
+        let totals = Totals {
+            slow_subscribers: load.slow_subscribers,
+            denied_logins: load.denied_logins,
+            stalled_ms: self.stalled_ms,
+        };
+        let before = self.keep(totals, now);
+        let mut ends = node.certificates.all().into_iter();
+        Complaints {
+            not_ready: self.was_ready_at.is_some_and(|at| now.since(at) >= READY_WITHIN_MS),
+            stalls: totals.stalled_ms - before.stalled_ms > STALLED_MS_MAX,
+            little_space: is_short_of_space(node),
+            certificate: ends.any(|(_, end)| end.0.saturating_sub(wall.0) < EXPIRES_NOW_MS),
+            many_clients: load.clients * 5 > load.clients_max * 4,
+            slow_subscribers: totals.slow_subscribers > before.slow_subscribers,
+            denied_logins: totals.denied_logins - before.denied_logins > DENIED_LOGINS_MAX,
+        }
+    }
+
+    /// The totals of the time to which alerts look back.
+    fn keep(&mut self, totals: Totals, now: Instant) -> Totals {
+        let last = self.kept.back().map(|(at, _)| *at);
+        if last.is_none_or(|at| now.since(at) >= KEPT_EVERY_MS) {
+            self.kept.push_back((now, totals));
+        }
+        while self.kept.get(1).is_some_and(|(at, _)| now.since(*at) >= RECENT_MS) {
+            self.kept.pop_front();
+        }
+        self.kept.front().map_or(totals, |(_, before)| *before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::CertificateExpiry;
+
+    use super::*;
+
+    const START: Instant = Instant(1_000_000);
+    const WALL: Timestamp = Timestamp(1_700_000_000_000);
+
+    #[test]
+    fn what_happened_lately_is_complained_about_for_as_long_as_alerts_look_back() {
+        let mut check = SelfCheck::default();
+        let node = NodeStatus {
+            ready: true,
+            ..NodeStatus::default()
+        };
+        let mut look = |minutes: Age, slow_subscribers, denied_logins| {
+            let load = ClientLoad {
+                clients: 80,
+                clients_max: 100,
+                slow_subscribers,
+                denied_logins,
+            };
+            check.look(&node, &load, START.plus(minutes * 60_000), WALL)
+        };
+        assert_eq!(look(0, 0, 0), Complaints::default());
+        let complaints = look(1, 1, 20);
+        assert_eq!((complaints.slow_subscribers, complaints.denied_logins), (true, false));
+        let complaints = look(2, 1, 21);
+        assert_eq!((complaints.slow_subscribers, complaints.denied_logins), (true, true));
+        for minute in 3..12 {
+            assert!(look(minute, 1, 21).denied_logins, "{minute}");
+        }
+        look(13, 1, 21);
+        assert_eq!(look(14, 1, 21), Complaints::default());
+    }
+
+    #[test]
+    fn each_limit_of_an_alert_has_its_complaint() {
+        let complaints = |change: fn(&mut NodeStatus, &mut ClientLoad)| {
+            let (mut check, mut load) = (SelfCheck::default(), ClientLoad::default());
+            let mut node = NodeStatus {
+                ready: true,
+                ..NodeStatus::default()
+            };
+            load.clients_max = 100;
+            check.look(&node, &load, START, WALL);
+            change(&mut node, &mut load);
+            check.look(&node, &load, START.plus(40_000), WALL)
+        };
+        assert_eq!(complaints(|_, _| {}), Complaints::default());
+        assert!(complaints(|node, _| node.ready = false).not_ready);
+        assert!(complaints(|node, _| node.stalled_since = Some(START)).stalls);
+        assert!(complaints(|node, _| node.disk_free = Some(200 << 20)).little_space);
+        assert!(complaints(|_, load| load.clients = 81).many_clients);
+        let expires = |node: &mut NodeStatus, _: &mut ClientLoad| {
+            node.certificates = CertificateExpiry {
+                ca: Some(WALL),
+                ..CertificateExpiry::default()
+            };
+        };
+        assert!(complaints(expires).certificate);
+    }
+}

@@ -1,0 +1,18 @@
+//! A cluster that leaves its instances to another one.
+
+use cfgserver_state::State;
+
+use super::Finding;
+
+/// Why the cluster gives no orders, if it does not.
+pub(super) fn only_watches(state: &State) -> Option<Finding> {
+    let standing = &state.header().standing;
+    standing.only_watches().then(|| Finding {
+        kind: "only-watches".to_owned(),
+        what: "this cluster".to_owned(),
+        text: format!("{standing}; to let it act: cfgserver changes resume"),
+        brief: "the cluster only watches".to_owned(),
+        count: 1,
+        names: Vec::new(),
+    })
+}

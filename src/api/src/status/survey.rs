@@ -1,0 +1,301 @@
+//! Makes the picture of the whole fleet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_leader::fleet::may_be_in_file;
+use cfgserver_model::{Address, Group, GroupName, Node, NodeId, settings};
+use cfgserver_relay::JoinedRow;
+use cfgserver_state::{Regions, State, Zones};
+
+use super::drains::lacks_drained;
+use super::gathered::{Gathered, InstanceCounts};
+use super::hosts::{Host, Hosts};
+use super::nodes::is_drained;
+use super::redis_clusters::RedisClusters;
+use super::{
+    Finding, FleetStatus, GroupCounts, GroupHealth, Health, HostRow, LeftOut, NodeRow, PoolRow, SinceApply, Sources,
+    ZoneRow, places, recent,
+};
+
+/// How many rows a list has. The document stays below a few megabytes whatever the fleet is.
+const ROWS_MAX: usize = 2_000;
+/// How many examples a problem has.
+const EXAMPLES_MAX: usize = 5;
+
+/// The picture of a fleet, and what it has no room for.
+pub struct Survey<'a> {
+    /// The picture, without its hosts.
+    pub status: FleetStatus,
+    /// The health of every group, in the order of their names.
+    pub health: Vec<(&'a Group, GroupHealth)>,
+    pub instances: InstanceCounts,
+    /// How many primaries that are up refuse writes, by the first word of the reason.
+    pub write_refusals: BTreeMap<String, u64>,
+    hosts: Hosts,
+}
+
+impl FleetStatus {
+    /// The picture of one node. It takes long with thousands of groups.
+    pub fn new(sources: &Sources<'_>) -> Self {
+        let Survey { mut status, hosts, .. } = Survey::new(sources);
+        status.hosts = host_rows(sources, &hosts, &Zones::of(sources.state));
+        status.shorten(ROWS_MAX);
+        status
+    }
+
+    /// Keeps the first rows of the lists that grow with the fleet.
+    pub fn shorten(&mut self, rows: usize) {
+        self.left_out.hosts += shorten(&mut self.hosts, rows);
+        self.left_out.pools += shorten(&mut self.pools, rows);
+        self.left_out.attention += shorten(&mut self.attention, rows);
+        self.left_out.one_place += shorten(&mut self.one_place, rows);
+    }
+
+    /// Adds what only the leader knows.
+    pub(super) fn add_problems(&mut self, found: impl Iterator<Item = Finding>) {
+        self.problems.extend(found);
+        if self.health == Health::Ok && !self.problems.is_empty() {
+            self.health = Health::Degraded;
+        }
+    }
+}
+
+impl<'a> Survey<'a> {
+    /// The first things that each problem is about: its kind, and a name.
+    pub fn examples(&self, sources: &Sources<'_>) -> BTreeSet<(&str, &str)> {
+        let status = &self.status;
+        let mut examples = BTreeSet::new();
+        for problem in &status.problems {
+            let health = match problem.kind.as_str() {
+                "no-primary" => Some(GroupHealth::NoPrimary),
+                "one-copy" => Some(GroupHealth::OneCopy),
+                "unknown" => Some(GroupHealth::Unknown),
+                _ => None,
+            };
+            let groups = status
+                .attention
+                .iter()
+                .filter(|row| Some(row.condition.health) == health);
+            let groups = groups.filter(|row| !lacks_drained(sources, row)).map(|row| &row.name);
+            let names = problem.names.iter().chain(groups).take(EXAMPLES_MAX);
+            examples.extend(names.map(|name| (problem.kind.as_str(), name.as_str())));
+        }
+        examples
+    }
+
+    pub fn new(sources: &Sources<'a>) -> Self {
+        let state = sources.state;
+        let (zones, in_regions) = (Zones::of(state), Regions::of(state));
+        let Gathered {
+            health,
+            mut attention,
+            instances,
+            mut hosts,
+            found,
+            places,
+            regions,
+        } = Gathered::new(sources, &zones, in_regions.as_ref());
+        let clusters = RedisClusters::new(sources, &mut hosts);
+        let hosts = hosts.join();
+        let (mut groups, mut without_pool) = (GroupCounts::default(), GroupCounts::default());
+        for (group, health) in &health {
+            groups.add(*health);
+            if state.pools_of(&group.name).is_empty() {
+                without_pool.add(*health);
+            }
+        }
+        // The names keep their order.
+        attention.sort_by_key(|row| row.condition.health);
+        let nodes = nodes(sources, &zones);
+        let mut others = regions.problems();
+        others.extend(recent::problems(sources, &attention));
+        let away = regions.away();
+        let regions = regions.rows(sources, in_regions.as_ref(), &nodes);
+        others.splice(0..0, clusters.problems);
+        let problems = found.problems(sources, &attention, &hosts, &nodes, others);
+        let source = sources.source();
+        let one_place = places.rows();
+        let mut notes = found.notes(sources, &attention, &nodes);
+        notes.extend(places::notes(&one_place));
+        notes.extend(away);
+        notes.extend(clusters.notes);
+        let mut status = FleetStatus {
+            health: match (source.is_current(), problems.is_empty()) {
+                (false, _) => Health::Unknown,
+                (true, true) => Health::Ok,
+                (true, false) => Health::Degraded,
+            },
+            planned_work: state.header().planned_work.at(sources.times.wall),
+            problems,
+            notes,
+            nodes,
+            groups,
+            without_pool,
+            pools: pools(state, &health),
+            joined: JoinedRow::all(state),
+            redis_clusters: clusters.rows,
+            zones: zone_rows(state, &hosts, &zones),
+            regions,
+            hosts: Vec::new(),
+            proxies: None,
+            attention,
+            one_place,
+            left_out: LeftOut::default(),
+            joining: found.joining,
+            changing: changing(state),
+            since_apply: since_apply(sources),
+            source,
+        };
+        status.shorten(ROWS_MAX);
+        Self {
+            status,
+            health,
+            instances,
+            write_refusals: found.write_refusals(),
+            hosts,
+        }
+    }
+}
+
+/// How many groups have planned work left to do, apart from drains.
+fn changing(state: &State) -> u64 {
+    let members = state.memberships().filter(|(_, membership)| membership.is_active());
+    let parting = state
+        .splits()
+        .filter_map(|(_, _, split)| state.group_named(split.from.as_str()));
+    let groups = members.map(|(id, _)| *id).chain(parting.map(|group| group.id));
+    let wishes = state.wishes().map(|(group, _)| group.id);
+    groups.chain(wishes).collect::<BTreeSet<_>>().len() as u64
+}
+
+/// Keeps the first rows; returns how many are left out.
+fn shorten<T>(rows: &mut Vec<T>, kept: usize) -> u64 {
+    let left_out = rows.len().saturating_sub(kept);
+    rows.truncate(kept);
+    left_out as u64
+}
+
+fn nodes(sources: &Sources<'_>, zones: &Zones<'_>) -> Vec<NodeRow> {
+    let row = |(id, node): (&NodeId, &Node)| {
+        let peer = sources.node.peers.iter().find(|peer| peer.id == *id);
+        NodeRow {
+            id: *id,
+            address: node.address.clone(),
+            zone: zones.of_host(node.host()).to_owned(),
+            down: peer.is_some_and(|peer| peer.down),
+            drained: is_drained(sources, node),
+            contact_ms: peer.and_then(|peer| peer.contact_ms),
+            version: sources
+                .node
+                .release_of(*id)
+                .as_ref()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        }
+    };
+    sources.state.nodes().iter().map(row).collect()
+}
+
+/// The pools, those with problems first.
+fn pools(state: &State, health: &[(&Group, GroupHealth)]) -> Vec<PoolRow> {
+    let health_of = |name: &GroupName| {
+        let place = health.binary_search_by(|(group, _)| group.name.cmp(name));
+        place.map(|at| health[at].1).unwrap_or_default()
+    };
+    let pools = state.pools().map(|pool| {
+        let mut groups = GroupCounts::default();
+        for server in &pool.config.servers {
+            groups.add(health_of(&server.group));
+        }
+        PoolRow {
+            name: pool.name.to_string(),
+            servers: pool.config.servers.len() as u64,
+            groups,
+            requests_limit: pool.config.requests_per_second,
+            ..PoolRow::default()
+        }
+    });
+    let mut pools: Vec<PoolRow> = pools.collect();
+    pools.sort_by_key(|pool| pool.groups.ok == pool.servers);
+    pools
+}
+
+fn zone_rows(state: &State, hosts: &Hosts, zones: &Zones<'_>) -> Vec<ZoneRow> {
+    let mut rows: BTreeMap<&str, ZoneRow> = BTreeMap::new();
+    for (ip, host) in hosts.iter() {
+        let name = zones.of_ip(*ip);
+        let row = rows.entry(name).or_default();
+        name.clone_into(&mut row.name);
+        row.hosts += 1;
+        row.down += u64::from(host.is_silent());
+        row.drained += u64::from(state.is_drained(*ip));
+        row.primaries += host.primaries;
+        row.replicas += host.replicas;
+        let memory = host.memory();
+        row.memory.memory_used += memory.memory_used;
+        row.memory.memory_limit += memory.memory_limit;
+        if memory.percent() > row.fullest_percent {
+            row.fullest = ip.to_string();
+            row.fullest_percent = memory.percent();
+        }
+    }
+    // Hosts in no zone come last.
+    let mut rows: Vec<ZoneRow> = rows.into_values().collect();
+    rows.sort_by_key(|row| row.name.is_empty());
+    rows
+}
+
+/// The hosts: those with instances that are down first, then the fullest.
+fn host_rows(sources: &Sources<'_>, hosts: &Hosts, zones: &Zones<'_>) -> Vec<HostRow> {
+    let row = |(ip, host): (&IpAddr, &Host)| HostRow {
+        host: ip.to_string(),
+        zone: zones.of_ip(*ip).to_owned(),
+        instances: host.instances,
+        drained: sources.state.is_drained(*ip),
+        down: host.down,
+        unknown: host.unknown,
+        down_ms: host.is_silent().then(|| sources.now.since(host.down_since)),
+        primaries: host.primaries,
+        replicas: host.replicas,
+        memory: host.memory(),
+    };
+    let mut rows: Vec<HostRow> = hosts.iter().map(row).collect();
+    rows.sort_by_key(|row| (std::cmp::Reverse(row.down), std::cmp::Reverse(row.memory.percent())));
+    rows
+}
+
+fn since_apply(sources: &Sources<'_>) -> Option<SinceApply> {
+    let state = sources.state;
+    let file = state.header().fleet.as_ref()?;
+    let groups = state.groups().filter(|group| was_changed(state, group));
+    Some(SinceApply {
+        files: file.files.clone(),
+        at_ms: file.at,
+        by: file
+            .by
+            .as_ref()
+            .filter(|_| sources.names_users)
+            .map_or_else(String::new, |by| by.short_name()),
+        groups: groups.count() as u64,
+    })
+}
+
+/// Whether a group lacks an instance or a setting that the last `apply` gave it, or has got a setting of its own since.
+fn was_changed(state: &State, group: &Group) -> bool {
+    let Some(applied) = state.applied(group.id) else {
+        return false;
+    };
+    let mut config = group.config.clone();
+    for setting in &applied.own.settings {
+        settings::put(&mut config, setting);
+    }
+    let is_missing = |address: &Address| !group.members.contains_key(address);
+    let is_given = |row: &settings::Row| applied.own.settings.iter().any(|setting| settings::is_of(row, setting));
+    // Of groups that are older than inheritance, nobody knows.
+    let own = group.own.names.iter().flatten();
+    let mut own = own.filter_map(|name| settings::find(name.as_bytes()));
+    config != group.config
+        || applied.instances.iter().any(is_missing)
+        || own.any(|row| may_be_in_file(row) && !is_given(row))
+}

@@ -1,0 +1,216 @@
+//! What only the leader knows of a fleet or a group, such as the proxies, is asked for by itself. These replies make the
+//! document of a node whole.
+
+use cfgserver_leader::planned_work::DrainPlan;
+use cfgserver_model::resp::{Reply, Request};
+use cfgserver_state::keepers::KeeperRow;
+use serde::{Deserialize, Serialize};
+
+use super::{RedisClusterStatus, Source};
+use crate::status::{FleetStatus, GroupStatus, ProxyPool, ProxyRow};
+
+/// The documents that further replies make whole, so that everybody gets what the command line shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Whole {
+    /// `cfgserver status`
+    Fleet,
+    /// The same with so many rows in each list.
+    FirstRows(usize),
+    /// `cfgserver status GROUP`
+    Group,
+    /// `cfgserver drain HOST --check`
+    Drain,
+}
+
+/// A document that further replies make whole.
+pub trait Document {
+    /// The requests that are left.
+    fn further(&self) -> Vec<Request>;
+
+    /// Adds the replies, in the order of the requests. What is missing, or an error, is left out or shown.
+    fn add(&mut self, replies: &[Reply]);
+}
+
+fn request(words: &[&str]) -> Request {
+    Request(words.iter().map(|word| word.as_bytes().to_vec().into()).collect())
+}
+
+/// What `cfgserver status` shows.
+impl Document for FleetStatus {
+    fn further(&self) -> Vec<Request> {
+        // Without a leader, a node would look for it longer than a client waits. A node of this version has added them already.
+        match self.source.is_current() && self.proxies.is_none() {
+            true => {
+                let mut further = vec![request(&["CFG", "PROXIES"]), request(&["CFG", "ROLLOUT"])];
+                further.extend((!self.regions.is_empty()).then(|| request(&["CFG", "KEEPER", "LIST"])));
+                further
+            }
+            false => Vec::new(),
+        }
+    }
+
+    fn add(&mut self, replies: &[Reply]) {
+        if let Some(proxies) = replies.first().and_then(proxies) {
+            self.add_proxies(proxies);
+        }
+        // An older node does not know them.
+        if let Some(Reply::Bulk(report)) = replies.get(1)
+            && let Ok(report) = serde_json::from_slice(report)
+        {
+            self.add_settings(&report);
+        }
+        if let Some(Reply::Bulk(keepers)) = replies.get(2)
+            && let Ok(keepers) = serde_json::from_slice::<Vec<KeeperRow>>(keepers)
+        {
+            self.add_keepers(&keepers);
+        }
+    }
+}
+
+/// What `cfgserver status GROUP` shows.
+impl Document for GroupStatus {
+    fn further(&self) -> Vec<Request> {
+        match self.explained {
+            None => vec![request(&["CFG", "EXPLAIN", &self.name])],
+            Some(_) => Vec::new(),
+        }
+    }
+
+    fn add(&mut self, replies: &[Reply]) {
+        let Some(reply) = replies.first() else { return };
+        self.explained = Some(match reply {
+            Reply::Array(lines) => lines.iter().filter_map(Reply::as_text).map(str::to_owned).collect(),
+            Reply::Error(refusal) => vec![refusal.to_string()],
+            _ => Vec::new(),
+        });
+    }
+}
+
+/// What `cfgserver status NAME` shows: groups and Redis Clusters share their names.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum NamedStatus {
+    RedisCluster(RedisClusterStatus),
+    Group(GroupStatus),
+}
+
+impl NamedStatus {
+    pub fn source(&self) -> &Source {
+        match self {
+            Self::RedisCluster(status) => &status.source,
+            Self::Group(status) => &status.source,
+        }
+    }
+}
+
+impl Document for NamedStatus {
+    fn further(&self) -> Vec<Request> {
+        match self {
+            Self::RedisCluster(_) => Vec::new(),
+            Self::Group(status) => status.further(),
+        }
+    }
+
+    fn add(&mut self, replies: &[Reply]) {
+        if let Self::Group(status) = self {
+            status.add(replies);
+        }
+    }
+}
+
+/// What `cfgserver drain HOST --check` shows.
+impl Document for DrainPlan {
+    fn further(&self) -> Vec<Request> {
+        Vec::new()
+    }
+
+    fn add(&mut self, _: &[Reply]) {
+        self.lines = match self.refused.is_empty() {
+            true => self.summary(),
+            false => self.refusal(),
+        };
+    }
+}
+
+/// The proxies that `CFG PROXIES` lists; `None` from a node that does not know the command.
+fn proxies(reply: &Reply) -> Option<Vec<ProxyRow>> {
+    let Reply::Array(rows) = reply else { return None };
+    rows.iter().map(proxy).collect()
+}
+
+fn proxy(row: &Reply) -> Option<ProxyRow> {
+    let Reply::Array(pools) = row.value("pools")? else {
+        return None;
+    };
+    let word = |name: &str| row.value(name)?.as_text().map(str::to_owned);
+    Some(ProxyRow {
+        address: word("address")?,
+        kind: word("kind")?,
+        state: word("state")?,
+        node: number(row, "node")?,
+        silent_ms: number(row, "silent-ms")?,
+        pools: pools.iter().map(pool).collect::<Option<_>>()?,
+    })
+}
+
+fn pool(row: &Reply) -> Option<ProxyPool> {
+    Some(ProxyPool {
+        name: row.value("name")?.as_text()?.to_owned(),
+        version: number(row, "version")?,
+        behind_ms: number(row, "behind-ms")?,
+        later_ring: row.value("ring").is_some(),
+        requests_per_second: number(row, "requests-per-second"),
+    })
+}
+
+fn number(row: &Reply, name: &str) -> Option<u64> {
+    row.value(name)?.as_text()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn proxies_are_read_with_their_pools() {
+        let texts = [
+            ("address", "10.1.9.4:22121"),
+            ("kind", "nutcracker"),
+            ("state", "runs"),
+            ("node", "2"),
+            ("silent-ms", "30"),
+        ];
+        let pool = [("name", "sigma"), ("version", "7"), ("behind-ms", "12")];
+        let flat = |pairs: &[(&str, &str)]| -> Vec<Reply> {
+            let words = pairs.iter().flat_map(|(name, value)| [*name, *value]);
+            Reply::bulks(words)
+        };
+        let map = |pairs: &[(&str, &str)]| -> Vec<(Reply, Reply)> {
+            let pairs = pairs.iter();
+            pairs
+                .map(|(name, value)| (Reply::bulk(name), Reply::bulk(value)))
+                .collect()
+        };
+        let mut resp2 = flat(&texts);
+        resp2.extend([Reply::bulk("pools"), Reply::Array(vec![Reply::Array(flat(&pool))])]);
+        let mut resp3 = map(&texts);
+        resp3.push((Reply::bulk("pools"), Reply::Array(vec![Reply::Map(map(&pool))])));
+        let expected = ProxyRow {
+            address: "10.1.9.4:22121".to_owned(),
+            kind: "nutcracker".to_owned(),
+            state: "runs".to_owned(),
+            node: 2,
+            silent_ms: 30,
+            pools: vec![ProxyPool {
+                name: "sigma".to_owned(),
+                version: 7,
+                behind_ms: 12,
+                ..ProxyPool::default()
+            }],
+        };
+        for row in [Reply::Array(resp2), Reply::Map(resp3)] {
+            assert_eq!(proxies(&Reply::Array(vec![row])), Some(vec![expected.clone()]));
+        }
+        assert_eq!(proxies(&Reply::error("ERR unknown subcommand")), None);
+    }
+}

@@ -1,0 +1,74 @@
+//! Why primaries that are up refuse writes, in words.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::text::part_of;
+use cfgserver_model::{Address, Group, GroupName, Role, Sighting, Verdict, WriteRefusal};
+
+use super::{Finding, Sources};
+
+/// The reasons of a group; none if its primary takes writes, or is not up.
+pub(super) fn write_refusals(sources: &Sources<'_>, group: &Group, seen: &BTreeMap<Address, Sighting>) -> Vec<String> {
+    let Some(primary) = seen.get(&group.primary).filter(|one| one.verdict == Verdict::Up) else {
+        return Vec::new();
+    };
+    let own = primary.refuses_writes.iter().map(|refusal| in_words(*refusal));
+    own.chain(read_only(sources, group, primary)).collect()
+}
+
+/// A failover makes its old primary a replica before the switch is recorded; and after it, the last INFO of the new one can be
+/// older than its promotion.
+fn read_only(sources: &Sources<'_>, group: &Group, primary: &Sighting) -> Option<String> {
+    let facts = primary.facts.as_deref().filter(|facts| facts.role == Role::Replica)?;
+    let switched = group.switches.last().map(|switch| switch.at.0);
+    let switched_ms = switched.map_or(u64::MAX, |at| sources.times.log.0.saturating_sub(at));
+    let seen_ms = sources.now.since(primary.facts_at?);
+    let follows = format!("{}:{}", facts.primary_host, facts.primary_port);
+    (group.failover.is_none() && seen_ms < switched_ms).then(|| format!("READONLY: it is a replica of {follows}"))
+}
+
+fn in_words(refusal: WriteRefusal) -> String {
+    match refusal {
+        WriteRefusal::Memory { used, limit } => format!(
+            "OOM: {} of maxmemory are used, and nothing can be evicted",
+            part_of(used, limit)
+        ),
+        WriteRefusal::AppendOnlyFile => "MISCONF: its append-only file cannot be written".to_owned(),
+        WriteRefusal::Snapshot => "MISCONF: its last snapshot failed".to_owned(),
+        WriteRefusal::Replicas { in_sync: 0 } => {
+            "NOREPLICAS: no replica is in sync, and min-replicas-to-write asks for some".to_owned()
+        }
+        WriteRefusal::Replicas { in_sync } => {
+            format!("NOREPLICAS: {in_sync} in sync, and min-replicas-to-write asks for more")
+        }
+        WriteRefusal::Connections { limit } => {
+            format!("maxclients: new connections are refused, because there are {limit} already")
+        }
+    }
+}
+
+/// How many groups have each reason, by the word with which it begins.
+pub(super) fn by_code<'a>(groups: &'a [(&GroupName, Vec<String>)]) -> BTreeMap<&'a str, u64> {
+    let mut counts = BTreeMap::new();
+    for reason in groups.iter().flat_map(|(_, reasons)| reasons) {
+        let code = reason.split(':').next().unwrap_or_default();
+        *counts.entry(code).or_default() += 1;
+    }
+    counts
+}
+
+/// One line for all groups whose primaries refuse writes.
+pub(super) fn refusing(groups: &[(&GroupName, Vec<String>)]) -> Option<Finding> {
+    let (_, reasons) = groups.first()?;
+    let text = match groups {
+        [_] => format!("refuses writes: {}", reasons.join("; ")),
+        _ => {
+            let codes: Vec<&str> = by_code(groups).into_keys().collect();
+            format!("refuse writes ({}): cfgserver status GROUP", codes.join(", "))
+        }
+    };
+    let names = groups.iter().map(|(name, _)| name);
+    super::findings::finding("refuses-writes", "group", names, text, |number| {
+        cfgserver_model::text::count_that(number, "group", ["refuses writes", "refuse writes"])
+    })
+}

@@ -1,0 +1,92 @@
+//! Counts changes of primaries, and how long their phases took.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Histogram, Loss, Revision, Timestamp};
+use cfgserver_state::{Happened, History, HistoryRecord, SwitchKind, Switched};
+
+/// The changes of primaries since the node was started, as its log has them.
+#[derive(Clone, Debug, Default)]
+pub struct SwitchCounts {
+    /// The last record that was counted.
+    seen: Revision,
+    /// Records whose replicas had not followed yet.
+    following: BTreeSet<Revision>,
+    /// Records whose former primary was not met again yet.
+    missing: BTreeSet<Revision>,
+    pub(crate) lost_writes: u64,
+    pub(crate) unknown_losses: u64,
+    /// By the word for the reason, and whether the change was given up.
+    counts: BTreeMap<(&'static str, bool), u64>,
+    pub(crate) outage: Histogram,
+    pub(crate) open: Histogram,
+    pub(crate) promote: Histogram,
+    pub(crate) follow: Histogram,
+}
+
+impl SwitchCounts {
+    /// Counts what is new in the history. Records from before the start are not counted again after each restart.
+    pub(crate) fn update(&mut self, history: &History, started: Timestamp) {
+        let switched = |record: &HistoryRecord| match &record.what {
+            Happened::Switched(switched) => Some(switched.clone()),
+            Happened::Changed(_) => None,
+        };
+        let seen = self.seen;
+        for (revision, record) in history.before(Revision::MAX) {
+            if revision <= seen || record.at < started {
+                break;
+            }
+            self.seen = self.seen.max(revision);
+            if let Some(switched) = switched(record) {
+                self.count(revision, &switched);
+            }
+        }
+        for revision in std::mem::take(&mut self.following) {
+            let Some(switched) = history.get(revision).and_then(|record| switched(record)) else {
+                continue;
+            };
+            match switched.followed_ms {
+                Some(ms) => self.follow.observe(ms),
+                None => _ = self.following.insert(revision),
+            }
+        }
+        self.count_losses(history);
+    }
+
+    fn count_losses(&mut self, history: &History) {
+        for revision in std::mem::take(&mut self.missing) {
+            let Some(record) = history.get(revision) else { continue };
+            let Happened::Switched(switched) = &record.what else {
+                continue;
+            };
+            match switched.lost.as_ref().map(|lost| &lost.loss) {
+                Some(Loss::Counted(count)) => self.lost_writes += count.writes,
+                Some(Loss::Unknown { .. }) => self.unknown_losses += 1,
+                None => _ = self.missing.insert(revision),
+            }
+        }
+    }
+
+    fn count(&mut self, revision: Revision, switched: &Switched) {
+        let is_given_up = switched.fault.is_some();
+        *self.counts.entry((switched.kind.word(), is_given_up)).or_default() += 1;
+        if is_given_up {
+            return;
+        }
+        self.missing.insert(revision);
+        if let Some(ms) = switched.outage_ms {
+            self.outage.observe(ms);
+        }
+        if let Some(ms) = switched.opened_ms {
+            self.open.observe(ms);
+        }
+        if let Some(ms) = switched.promoted_ms {
+            self.promote.observe(ms);
+            self.following.insert(revision);
+        }
+    }
+
+    pub(crate) fn of(&self, kind: SwitchKind, is_given_up: bool) -> u64 {
+        self.counts.get(&(kind.word(), is_given_up)).copied().unwrap_or(0)
+    }
+}

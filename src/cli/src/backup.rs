@@ -1,0 +1,79 @@
+//! Options and help of `cfgserver backup` and `restore`.
+
+use std::path::{Path, PathBuf};
+
+use cfgserver_io::secret::Secret;
+use cfgserver_model::NodeId;
+use clap::Args;
+
+use crate::nodes::{NodesLine, OperatorLine, ask, nodes, operator};
+use crate::tools::backup;
+use crate::{Invocation, UsageError, Variables, Whole};
+
+/// A shorter key can be guessed.
+const KEY_BYTES_MIN: usize = 16;
+
+pub(super) const HELP: &str = "\
+Examples:
+  cfgserver backup --node 10.1.0.11:26379 > cluster.backup
+  cfgserver backup --key-file backup.key > cluster.backup    # encrypted
+  cfgserver restore cluster.backup --data-dir /var/lib/cfgserver
+  cfgserver serve --data-dir /var/lib/cfgserver              # a cluster of one; further nodes are added with --join
+
+A key is made with: (umask 077 && head -c 32 /dev/urandom | base64 > backup.key)
+
+Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
+
+#[derive(Debug, Args)]
+pub(super) struct BackupLine {
+    /// Encrypt the backup with the key in this file
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    nodes: NodesLine,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct RestoreLine {
+    /// The backup, or - for standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Folder for the data of the new node: missing, or empty
+    #[arg(long, value_name = "FOLDER")]
+    data_dir: PathBuf,
+    /// Id of the new node
+    #[arg(long, value_name = "ID", default_value = "1")]
+    node_id: Whole<1, { NodeId::MAX }>,
+    /// File with the key of an encrypted backup
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    operator: OperatorLine,
+}
+
+fn key(file: Option<&Path>) -> Result<Option<Secret>, UsageError> {
+    let Some(file) = file else { return Ok(None) };
+    let key = Secret::read(file, "key-file")?;
+    if key.bytes().len() < KEY_BYTES_MIN {
+        let fault = format!(
+            "key-file {}: the key is shorter than {KEY_BYTES_MIN} bytes",
+            file.display()
+        );
+        return Err(UsageError::cannot_start(fault));
+    }
+    Ok(Some(key))
+}
+
+pub(super) fn read_backup(line: BackupLine, variables: Variables) -> Result<Invocation, UsageError> {
+    let key = key(line.key_file.as_deref())?;
+    let (nodes, _) = nodes(line.nodes, variables)?;
+    Ok(ask(nodes, move |nodes| backup::back_up(key.as_ref(), nodes)))
+}
+
+pub(super) fn read_restore(line: RestoreLine, variables: Variables) -> Result<Invocation, UsageError> {
+    let key = key(line.key_file.as_deref())?;
+    let operator = operator(line.operator, &variables);
+    Ok(Invocation::tool(move || {
+        backup::restore(&line.file, key.as_ref(), &line.data_dir, line.node_id.get(), &operator)
+    }))
+}

@@ -1,0 +1,445 @@
+//! Turns merged settings into the configuration of a node: adds defaults, and refuses contradictions.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use cfgserver_io::secret::Secret;
+use cfgserver_model::{HostPort, NodeId};
+use cfgserver_node::{Founding, Limits, LostWritesFolder, Protection, ServeConfig};
+use cfgserver_raft::peers::RoundTrip;
+
+use crate::tls::{self, check_port};
+use crate::{Layer, Peers, Whole, YesNo};
+
+const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), HostPort::OF_NODES);
+const DATA_DIR: &str = "./cfgserver-data";
+/// Size of all files with lost writes together.
+const LOST_WRITES_BYTES: u64 = 1 << 30;
+
+/// Checks merged settings. Reads no files but those with secrets and certificates.
+pub(super) fn config_of(mut layer: Layer) -> anyhow::Result<ServeConfig> {
+    let node_id = layer.node_id.map_or(1, Whole::get);
+    let listen = layer.listen.or(layer.tls_listen).unwrap_or(LISTEN);
+    let limits = limits(&layer)?;
+    check_port(("proxy-listen", layer.proxy_listen), ("listen", Some(listen)))?;
+    if layer.proxy_allow.is_some() && layer.proxy_listen.is_none() {
+        bail!("proxy-allow restricts proxy-listen, which is not set");
+    }
+    let founding = founding(node_id, layer.peers.take(), layer.join.take())?;
+    let (tls, remarks) = tls::take(&mut layer, &founding)?;
+    check_port(("tls-listen", tls.listen), ("listen", Some(listen)))?;
+    check_port(("tls-listen", tls.listen), ("proxy-listen", layer.proxy_listen))?;
+    for other in [
+        ("listen", Some(listen)),
+        ("proxy-listen", layer.proxy_listen),
+        ("tls-listen", tls.listen),
+    ] {
+        check_port(("http-listen", layer.http_listen), other)?;
+    }
+    let advertise = advertise(node_id, listen, layer.advertise, &founding)?;
+    let read = |file: &Option<PathBuf>, option| file.as_deref().map(|path| Secret::read(path, option)).transpose();
+    let secret = read(&layer.cluster_secret_file, "cluster-secret-file")?;
+    let previous_secret = read(&layer.previous_cluster_secret_file, "previous-cluster-secret-file")?;
+    if secret.is_none() && previous_secret.is_some() {
+        bail!("previous-cluster-secret-file needs cluster-secret-file, with the new secret");
+    }
+    if secret.is_none() {
+        check_loopback_only(listen, &advertise, &founding)?;
+    }
+    Ok(ServeConfig {
+        node_id,
+        listen,
+        proxy_listen: layer.proxy_listen,
+        proxy_allow: layer.proxy_allow,
+        http_listen: layer.http_listen,
+        data_dir: layer.data_dir.unwrap_or_else(|| PathBuf::from(DATA_DIR)),
+        lost_writes: layer.lost_writes_dir.map(|path| LostWritesFolder {
+            path,
+            bytes_max: layer.lost_writes_bytes.map_or(LOST_WRITES_BYTES, Whole::get),
+        }),
+        founding,
+        advertise,
+        cluster_secret_file: layer.cluster_secret_file,
+        secret,
+        previous_cluster_secret_file: layer.previous_cluster_secret_file,
+        previous_secret,
+        log_level: layer.log_level.unwrap_or_default(),
+        log_format: layer.log_format.unwrap_or_default(),
+        strict_sentinel: layer.strict_sentinel == Some(YesNo::Yes),
+        protected: match (layer.protected, layer.protect_new_cluster) {
+            (Some(YesNo::Yes), _) => Protection::On,
+            (None, Some(YesNo::Yes)) => Protection::OfNewCluster,
+            _ => Protection::Off,
+        },
+        read_policy: layer.read_policy.unwrap_or_default(),
+        probed_by: layer.probed_by.map(Into::into).unwrap_or_default(),
+        deny_scripts_reconfig: layer.deny_scripts_reconfig != Some(YesNo::No),
+        run_scripts: layer.run_scripts.unwrap_or_default(),
+        tls,
+        limits,
+        config_file: layer.config,
+        remarks,
+    })
+}
+
+fn founding(node_id: NodeId, peers: Option<Peers>, join: Option<HostPort>) -> anyhow::Result<Founding> {
+    match (peers, join) {
+        (None, None) => Ok(Founding::Alone),
+        (None, Some(seed)) => Ok(Founding::Join(seed)),
+        (Some(_), Some(_)) => {
+            bail!("peers and join contradict each other: peers founds a cluster, join waits to be added to one")
+        }
+        (Some(peers), None) if peers.0.contains_key(&node_id) => Ok(Founding::Peers(peers.0)),
+        (Some(peers), None) => bail!("node-id {node_id} is not among the peers ({peers})"),
+    }
+}
+
+/// Finds the address for peers and clients: the `advertise` setting, or the own entry of `peers`, or the `listen` address.
+fn advertise(
+    node_id: NodeId,
+    listen: SocketAddr,
+    setting: Option<HostPort>,
+    founding: &Founding,
+) -> anyhow::Result<HostPort> {
+    ensure!(listen.port() != 0, "listen needs a port other than 0");
+    let addresses = match founding {
+        Founding::Peers(peers) => Vec::from_iter(peers.values().chain(&setting)),
+        Founding::Join(seed) => Vec::from_iter(std::iter::once(seed).chain(&setting)),
+        Founding::Alone => Vec::from_iter(&setting),
+    };
+    let is_unspecified = |address: &&HostPort| address.ip().is_some_and(|ip| ip.is_unspecified());
+    if let Some(address) = addresses.into_iter().find(is_unspecified) {
+        bail!("{address} is not an address that other nodes can connect to");
+    }
+    match founding {
+        Founding::Peers(peers) => {
+            let own = &peers[&node_id];
+            match setting {
+                Some(setting) if setting != *own => {
+                    bail!("advertise {setting} differs from this node's entry in peers, {node_id}={own}")
+                }
+                Some(setting) => Ok(setting),
+                None => own_entry(node_id, listen, own),
+            }
+        }
+        Founding::Join(seed) => {
+            let listening = HostPort {
+                host: listen.ip().to_canonical().to_string(),
+                port: listen.port(),
+            };
+            let own = match setting {
+                Some(setting) => setting,
+                None if listen.ip().is_unspecified() => {
+                    bail!("listen {listen} has no address for the other nodes: set advertise")
+                }
+                None => listening.clone(),
+            };
+            if own == *seed || listening == *seed {
+                bail!("join {seed} is this node itself");
+            }
+            Ok(own)
+        }
+        Founding::Alone => Ok(setting.unwrap_or_else(|| alone(listen))),
+    }
+}
+
+/// Returns this node's entry in `peers`, unless the node cannot be listening at that address.
+fn own_entry(node_id: NodeId, listen: SocketAddr, own: &HostPort) -> anyhow::Result<HostPort> {
+    let ip = listen.ip().to_canonical();
+    let same_host = match own.ip() {
+        // Host names are not resolved here. A name for another machine can still be refused if the node listens on loopback.
+        None => !ip.is_loopback() || own.is_loopback(),
+        Some(entry) => ip == entry || ip.is_unspecified(),
+    };
+    if own.port != listen.port() || !same_host {
+        bail!(
+            "this node's entry in peers, {node_id}={own}, is not the address where it listens ({listen}): \
+             correct one of them, or set advertise if the address is translated (NAT)"
+        );
+    }
+    Ok(own.clone())
+}
+
+/// The address of a single node: where it listens, or loopback if it listens on every interface.
+fn alone(listen: SocketAddr) -> HostPort {
+    let host = match listen.ip().to_canonical() {
+        IpAddr::V4(ip) if ip.is_unspecified() => "127.0.0.1".to_owned(),
+        IpAddr::V6(ip) if ip.is_unspecified() => "::1".to_owned(),
+        ip => ip.to_string(),
+    };
+    HostPort {
+        host,
+        port: listen.port(),
+    }
+}
+
+/// Refuses addresses beyond loopback for a cluster of several nodes without a secret.
+fn check_loopback_only(listen: SocketAddr, advertise: &HostPort, founding: &Founding) -> anyhow::Result<()> {
+    let others: Vec<&HostPort> = match founding {
+        Founding::Alone => return Ok(()),
+        Founding::Peers(peers) if peers.len() == 1 => return Ok(()),
+        Founding::Peers(peers) => peers.values().collect(),
+        Founding::Join(seed) => vec![seed],
+    };
+    let beyond = if let Some(peer) = others.into_iter().find(|peer| !peer.is_loopback()) {
+        peer.to_string()
+    } else if !listen.ip().to_canonical().is_loopback() {
+        format!("listen {listen}")
+    } else if !advertise.is_loopback() {
+        format!("advertise {advertise}")
+    } else {
+        return Ok(());
+    };
+    bail!("a cluster that reaches beyond loopback ({beyond}) needs a secret: set cluster-secret-file")
+}
+
+fn limits(layer: &Layer) -> anyhow::Result<Limits> {
+    let default = Limits::default();
+    let count = |setting: Option<u64>, default: usize| setting.map_or(default, |count| count as usize);
+    let period = |setting: Option<u64>, default: Duration| setting.map_or(default, Duration::from_millis);
+    let limits = Limits {
+        round_trip: layer
+            .round_trip_ms
+            .map_or(default.round_trip, |ms| RoundTrip::from_ms(ms.get())),
+        connections_max: count(layer.connections_max.map(Whole::get), default.connections_max),
+        connections_reserve: count(layer.connections_reserve.map(Whole::get), default.connections_reserve),
+        subscriber_queue_bytes: count(
+            layer.subscriber_queue_bytes.map(Whole::get),
+            default.subscriber_queue_bytes,
+        ),
+        half_frame: period(layer.half_frame_ms.map(Whole::get), default.half_frame),
+        forward: period(layer.forward_ms.map(Whole::get), default.forward),
+        probe_floor: period(layer.probe_floor_ms.map(Whole::get), default.probe_floor),
+        info_every: period(layer.info_every_ms.map(Whole::get), default.info_every),
+        stall: period(layer.stall_ms.map(Whole::get), default.stall),
+    };
+    let (reserve, max) = (limits.connections_reserve, limits.connections_max);
+    ensure!(
+        reserve < max,
+        "connections-reserve {reserve} must be smaller than connections-max {max}"
+    );
+    Ok(limits)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    const THREE: &str = "peers = \"1=127.0.0.1:26379,2=127.0.0.1:26380,3=127.0.0.1:26381\"";
+    const SPREAD: &str = "peers = \"1=10.0.0.1:26379,2=10.0.0.2:26379,3=10.0.0.3:26379\"";
+
+    fn checked(lines: &[&str]) -> anyhow::Result<ServeConfig> {
+        config_of(Layer::from_toml(lines.join("\n").as_bytes(), Path::new("test")).unwrap())
+    }
+
+    #[track_caller]
+    fn refused(lines: &[&str], fault: &str) {
+        let text = checked(lines).unwrap_err().to_string();
+        assert!(text.contains(fault), "{lines:?}: {text}");
+        assert_eq!(text.lines().count(), 1, "{text}");
+    }
+
+    fn secret() -> (tempfile::NamedTempFile, String) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "open sesame").unwrap();
+        let line = format!("cluster-secret-file = \"{}\"", file.path().display());
+        (file, line)
+    }
+
+    #[test]
+    fn three_nodes_on_loopback_need_no_secret() {
+        let config = checked(&[THREE, "node-id = 2", "listen = \"127.0.0.1:26380\""]).unwrap();
+        assert_eq!(config.advertise.to_string(), "127.0.0.1:26380");
+        assert!(matches!(config.founding, Founding::Peers(peers) if peers.len() == 3));
+    }
+
+    #[test]
+    fn the_own_node_must_be_among_the_peers() {
+        refused(
+            &[THREE, "node-id = 4"],
+            "node-id 4 is not among the peers (1=127.0.0.1:26379,2=",
+        );
+    }
+
+    #[test]
+    fn the_entry_in_peers_must_be_the_address_where_the_node_listens() {
+        refused(
+            &[THREE, "node-id = 2"],
+            "2=127.0.0.1:26380, is not the address where it listens (127.0.0.1:26379)",
+        );
+        refused(&["peers = \"1=10.0.0.1:26379\""], "is not the address where it listens");
+        refused(
+            &["peers = \"1=redis-control:26379\""],
+            "is not the address where it listens",
+        );
+        refused(
+            &["listen = \"10.0.0.2:26379\"", "peers = \"1=10.0.0.1:26379\""],
+            "is not the address where",
+        );
+        refused(
+            &["listen = \"0.0.0.0:26379\"", "peers = \"1=0.0.0.0:26379\""],
+            "is not an address",
+        );
+        checked(&["listen = \"0.0.0.0:26379\"", "peers = \"1=10.0.0.1:26379\""]).unwrap();
+        checked(&["listen = \"10.0.0.2:26379\"", "peers = \"1=redis-control:26379\""]).unwrap();
+        checked(&["peers = \"1=localhost:26379\""]).unwrap();
+    }
+
+    #[test]
+    fn advertise_must_be_the_entry_in_peers() {
+        refused(
+            &[THREE, "advertise = \"127.0.0.1:7\""],
+            "advertise 127.0.0.1:7 differs from this node's entry",
+        );
+        refused(&["advertise = \"0.0.0.0:7\""], "is not an address that other nodes");
+        let (_file, secret) = secret();
+        let lines = [
+            "listen = \"0.0.0.0:7\"",
+            SPREAD,
+            "advertise = \"10.0.0.1:26379\"",
+            &secret,
+        ];
+        assert_eq!(checked(&lines).unwrap().advertise.to_string(), "10.0.0.1:26379");
+    }
+
+    #[test]
+    fn founding_and_joining_exclude_each_other() {
+        refused(
+            &[THREE, "join = \"127.0.0.1:9\""],
+            "peers and join contradict each other",
+        );
+    }
+
+    #[test]
+    fn a_node_does_not_join_itself() {
+        refused(
+            &["join = \"127.0.0.1:26379\""],
+            "join 127.0.0.1:26379 is this node itself",
+        );
+        let translated = ["join = \"127.0.0.1:7\"", "advertise = \"127.0.0.1:7\""];
+        refused(&translated, "join 127.0.0.1:7 is this node itself");
+    }
+
+    #[test]
+    fn beyond_loopback_a_cluster_needs_a_secret() {
+        refused(
+            &["listen = \"10.0.0.1:26379\"", SPREAD],
+            "(10.0.0.1:26379) needs a secret",
+        );
+        refused(&["join = \"10.0.0.1:26379\""], "(10.0.0.1:26379) needs a secret");
+        refused(
+            &["join = \"redis-control:26379\""],
+            "(redis-control:26379) needs a secret",
+        );
+        refused(
+            &["listen = \"0.0.0.0:26379\"", THREE],
+            "(listen 0.0.0.0:26379) needs a secret",
+        );
+        let joining = ["join = \"127.0.0.1:9\"", "advertise = \"10.0.0.1:26379\""];
+        refused(&joining, "(advertise 10.0.0.1:26379) needs a secret");
+        let (_file, secret) = secret();
+        checked(&["listen = \"10.0.0.1:26379\"", SPREAD, &secret]).unwrap();
+    }
+
+    #[test]
+    fn a_cluster_of_one_needs_no_secret_anywhere() {
+        let config = checked(&["listen = \"0.0.0.0:26379\""]).unwrap();
+        assert_eq!(config.advertise.to_string(), "127.0.0.1:26379");
+        assert_eq!(
+            checked(&["listen = \"[::]:5\""]).unwrap().advertise.to_string(),
+            "[::1]:5"
+        );
+        checked(&["listen = \"10.0.0.1:1\"", "peers = \"1=10.0.0.1:1\""]).unwrap();
+    }
+
+    #[test]
+    fn a_joining_node_needs_an_address_for_the_others() {
+        let (_file, secret) = secret();
+        let lines = ["listen = \"0.0.0.0:26379\"", "join = \"10.0.0.1:26379\"", &secret];
+        refused(&lines, "has no address for the other nodes: set advertise");
+        let lines = ["listen = \"10.0.0.4:26379\"", "join = \"10.0.0.1:26379\"", &secret];
+        assert_eq!(checked(&lines).unwrap().advertise.to_string(), "10.0.0.4:26379");
+    }
+
+    #[test]
+    fn proxy_listen_needs_a_port_of_its_own() {
+        let config = checked(&["proxy-listen = \"0.0.0.0:26380\""]).unwrap();
+        assert_eq!(config.proxy_listen.unwrap().to_string(), "0.0.0.0:26380");
+        assert_eq!(config.advertise.to_string(), "127.0.0.1:26379");
+        refused(
+            &["proxy-listen = \"127.0.0.1:0\""],
+            "proxy-listen needs a port other than 0",
+        );
+        let fault = "proxy-listen 127.0.0.1:26379 needs another port than listen";
+        refused(&["proxy-listen = \"127.0.0.1:26379\""], fault);
+        refused(
+            &["proxy-listen = \"127.0.0.1:26379\"", "listen = \"0.0.0.0:26379\""],
+            fault,
+        );
+        refused(
+            &["proxy-listen = \"127.0.0.1:26379\"", "listen = \"[::1]:26379\""],
+            fault,
+        );
+    }
+
+    #[test]
+    fn proxy_allow_needs_proxy_listen() {
+        refused(&["proxy-allow = \"10.0.0.0/8\""], "proxy-listen, which is not set");
+        checked(&["proxy-allow = \"10.0.0.0/8\"", "proxy-listen = \"0.0.0.0:26390\""]).unwrap();
+    }
+
+    #[test]
+    fn proxy_listen_needs_no_secret() {
+        checked(&[THREE, "proxy-listen = \"0.0.0.0:26390\""]).unwrap();
+    }
+
+    /// The packages set it in the environment, which wins over the file.
+    #[test]
+    fn what_is_said_of_protection_wins_over_the_default_for_new_clusters() {
+        let protection = |lines: &[&str]| checked(lines).unwrap().protected;
+        let new = "protect-new-cluster = \"yes\"";
+        assert_eq!(protection(&[]), Protection::Off);
+        assert_eq!(protection(&[new]), Protection::OfNewCluster);
+        assert_eq!(protection(&[new, "protected = \"no\""]), Protection::Off);
+        assert_eq!(protection(&[new, "protected = \"yes\""]), Protection::On);
+    }
+
+    #[test]
+    fn port_0_is_refused() {
+        refused(&["listen = \"127.0.0.1:0\""], "a port other than 0");
+    }
+
+    #[test]
+    fn the_reserve_must_be_smaller_than_the_limit() {
+        refused(
+            &["connections-max = 200", "connections-reserve = 200"],
+            "must be smaller than",
+        );
+    }
+
+    #[test]
+    fn a_former_secret_is_accepted_with_a_warning_and_only_beside_a_new_one() {
+        let (_new, new) = secret();
+        let (former_file, former) = secret();
+        let former = format!("previous-{former}");
+        refused(&[&former], "previous-cluster-secret-file needs cluster-secret-file");
+        let warnings = || checked(&[&new, &former]).unwrap().warnings();
+        assert!(matches!(warnings().as_slice(), [one] if one.contains("hold the same secret")));
+        std::fs::write(former_file.path(), "basil").unwrap();
+        assert!(matches!(warnings().as_slice(), [one] if one.contains("is accepted too")));
+        assert!(checked(&[&new]).unwrap().warnings().is_empty());
+    }
+
+    #[test]
+    fn a_bad_secret_file_is_refused_even_on_loopback() {
+        refused(
+            &["cluster-secret-file = \"/does/not/exist\""],
+            "cannot read /does/not/exist",
+        );
+    }
+}

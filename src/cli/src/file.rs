@@ -1,0 +1,218 @@
+//! Reads the configuration of a node, with its file: TOML with the names of the options. Options win over the environment, and the
+//! environment over the file.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::path::Path;
+
+use anyhow::anyhow;
+use cfgserver_model::text;
+use cfgserver_node::ServeConfig;
+use toml::de::{DeTable, DeValue};
+
+use crate::Layer;
+use crate::check::config_of;
+
+impl Layer {
+    /// Reads the settings from the content of a file. `path` is for error messages.
+    ///
+    /// Values are parsed as on the command line, so that quotes around a number make no difference. Letter case and `_` for
+    /// `-` in names make none either.
+    pub fn from_toml(content: &[u8], path: &Path) -> anyhow::Result<Self> {
+        let refuse = |line: usize, fault: String| anyhow!("{} line {line}: {fault}", path.display());
+        let text = text::read(content).map_err(|error| refuse(error.line, error.to_string()))?;
+        let line_of = |at: usize| 1 + text[..at.min(text.len())].matches('\n').count();
+        let table = DeTable::parse(&text).map_err(|error| {
+            let line = line_of(error.span().map_or(0, |span| span.start));
+            let mut fault = error.message().replace('\n', " ");
+            if let Some(reason) = text.lines().nth(line - 1).and_then(text::overlooked) {
+                fault += &format!(" ({reason})");
+            }
+            refuse(line, fault)
+        })?;
+        let mut entries: Vec<_> = table.into_inner().into_iter().collect();
+        entries.sort_by_key(|(key, _)| key.span().start);
+        let mut layer = Self::default();
+        let mut given = Vec::new();
+        for (key, value) in entries {
+            let refuse = |fault| refuse(line_of(key.span().start), fault);
+            let name = key.get_ref().to_ascii_lowercase().replace('_', "-");
+            if !Self::names().contains(&name) {
+                let known = Self::names().join(", ");
+                return Err(refuse(format!(
+                    "unknown field `{}`, expected one of {known}",
+                    key.get_ref()
+                )));
+            }
+            if given.contains(&name) {
+                return Err(refuse(format!("duplicate key: {name} is given twice")));
+            }
+            let value =
+                argument(value.get_ref()).ok_or_else(|| refuse(format!("{name}: expected a text or a number")))?;
+            layer = Self::of_option(&name, OsStr::new(&value)).map_err(refuse)?.over(layer);
+            given.push(name);
+        }
+        Ok(layer)
+    }
+}
+
+/// The value as a command line argument; `None` for an unsupported type.
+fn argument(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => {
+            let number = i64::from_str_radix(number.as_str(), number.radix()).ok();
+            Some(number.map_or_else(|| "too large".to_owned(), |number| number.to_string()))
+        }
+        DeValue::Boolean(yes) => Some(if *yes { "yes" } else { "no" }.to_owned()),
+        DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
+    }
+}
+
+/// Merges the options, the environment and the file that one of them names, and checks the result.
+pub(super) fn load(
+    flags: Layer,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> anyhow::Result<ServeConfig> {
+    let above = flags.over(Layer::from_environment(environment)?);
+    let Some(path) = above.config.clone() else {
+        return config_of(above);
+    };
+    let content = fs::read(&path).map_err(|error| anyhow!("cannot read {}: {error}", path.display()))?;
+    let file = Layer::from_toml(&content, &path)?;
+    let empty = file == Layer::default();
+    let mut config = config_of(above.over(file))?;
+    if empty {
+        let remark = format!(
+            "{} has no settings: using the defaults, see cfgserver serve --help",
+            path.display()
+        );
+        config.remarks.push(remark);
+    }
+    Ok(config)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use cfgserver_io::telemetry::LogLevel;
+    use cfgserver_node::ReadPolicy;
+
+    use super::*;
+    use crate::YesNo;
+
+    fn read(text: &str) -> Result<Layer, String> {
+        Layer::from_toml(text.as_bytes(), Path::new("a.toml")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_file_has_the_names_of_the_options() {
+        let text = "node-id = 3\nlisten = \"127.0.0.1:9\"\npeers = \"3=127.0.0.1:9\"\nlog-level = \"debug\"\n\
+                    strict-sentinel = \"yes\"\nread-policy = \"contact\"\nconnections-max = 500\n";
+        let layer = read(text).unwrap();
+        assert_eq!(layer.node_id.unwrap().get(), 3);
+        assert_eq!(layer.log_level, Some(LogLevel::Debug));
+        assert_eq!(layer.peers.as_ref().unwrap().to_string(), "3=127.0.0.1:9");
+        assert_eq!(layer.strict_sentinel, Some(YesNo::Yes));
+        assert_eq!(layer.read_policy, Some(ReadPolicy::Contact));
+        assert_eq!(layer.connections_max.unwrap().get(), 500);
+        let spelled = "NODE_ID = \"3\"\nListen = \" 127.0.0.1:9 \"\n\"peers\" = '3=127.0.0.1:9'\nlog_level = \"DEBUG\"\n\
+                       strict-sentinel = true\nread-policy = \"Contact\"\nconnections-max = 0x1f4\n";
+        assert_eq!(read(spelled).unwrap(), layer);
+    }
+
+    #[test]
+    fn an_error_has_the_line_of_the_fault() {
+        for (text, line, fault) in [
+            ("node-id = 1\nnode_id = 2\n", 2, "node-id is given twice"),
+            ("node-id = 1\nnode-ids = 2\n", 2, "unknown field `node-ids`"),
+            ("\n\nlisten = \"nowhere\"", 3, "is not IP:PORT"),
+            ("stall-ms = 200\nnode-id = 0", 2, "must be a whole number from 1"),
+            ("node-id = 99999999999999999999", 1, "must be a whole number from 1"),
+            ("node-id = 1.5", 1, "expected a text or a number"),
+            ("data-dir = \"\"", 1, "a value is required"),
+            ("log-level = \"loud\"", 1, "[possible values: error, warn, info"),
+            ("config = \"other.toml\"", 1, "unknown field `config`"),
+            ("[cluster]\nnode-id = 1\n", 1, "unknown field `cluster`"),
+            ("node-id = 1\nnode-id = 1\n", 2, "duplicate key"),
+            ("node-id =", 1, ""),
+            ("stall-ms = 200\nnode-id =\u{a0}1", 2, "U+00A0"),
+            ("node-id = ${NODE}", 1, "a placeholder"),
+        ] {
+            let error = read(text).unwrap_err();
+            assert!(error.starts_with(&format!("a.toml line {line}: ")), "{error}");
+            assert!(error.contains(fault) && error.lines().count() == 1, "{error}");
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod config_tests {
+    use std::io::Write;
+    use std::time::Duration;
+
+    use cfgserver_io::telemetry::LogLevel;
+
+    use super::*;
+
+    #[test]
+    fn options_win_over_environment_over_file() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(b"node-id = 3\nlog-level = \"warn\"\nstall-ms = 900\n")
+            .unwrap();
+        let flags = Layer {
+            node_id: Some("5".parse().unwrap()),
+            ..Layer::default()
+        };
+        let environment = [
+            ("CFGSERVER_CONFIG".into(), file.path().as_os_str().to_owned()),
+            ("CFGSERVER_NODE_ID".into(), "4".into()),
+            ("CFGSERVER_LOG_LEVEL".into(), "error".into()),
+        ];
+        let config = load(flags, environment).unwrap();
+        assert_eq!(config.node_id, 5);
+        assert_eq!(config.log_level, LogLevel::Error);
+        assert_eq!(config.limits.stall, Duration::from_millis(900));
+    }
+
+    #[test]
+    fn the_error_names_a_missing_file() {
+        let flags = Layer {
+            config: Some("/does/not/exist.toml".into()),
+            ..Layer::default()
+        };
+        let error = load(flags, []).unwrap_err().to_string();
+        assert!(error.starts_with("cannot read /does/not/exist.toml: "), "{error}");
+    }
+
+    #[test]
+    fn a_file_without_settings_is_accepted_with_a_warning() {
+        let warnings = |content: &str| {
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            file.write_all(content.as_bytes()).unwrap();
+            let flags = Layer {
+                config: Some(file.path().to_owned()),
+                ..Layer::default()
+            };
+            load(flags, []).unwrap().warnings()
+        };
+        for empty in ["", "# node-id = 1\n", "\u{feff}\r\n"] {
+            assert!(warnings(empty)[0].contains("has no settings"), "{empty:?}");
+        }
+        assert!(warnings("node-id = 1").is_empty());
+    }
+
+    #[test]
+    fn an_even_number_of_nodes_is_accepted_with_a_warning() {
+        let with = |peers: &str| {
+            let layer = Layer {
+                peers: Some(peers.parse().unwrap()),
+                ..Layer::default()
+            };
+            load(layer, []).unwrap().warnings().len()
+        };
+        assert_eq!(with("1=127.0.0.1:26379,2=127.0.0.1:26380"), 1);
+        assert_eq!(with("1=127.0.0.1:26379,2=127.0.0.1:26380,3=127.0.0.1:26381"), 0);
+    }
+}

@@ -1,0 +1,67 @@
+//! Options and help of `cfgserver fleet`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use cfgserver_io::telemetry::LogLevel;
+use cfgserver_io::tls::{CertificateFiles, Tls, TlsFiles};
+use clap::Args;
+
+use crate::run::run_fleet;
+use crate::tools::fake_fleet::{Config, Layout};
+use crate::{Invocation, UsageError};
+
+pub(super) const HELP: &str = "\
+Instance m of group g listens on 127.<NETWORK + m>.<g / 250>.<g % 250 + 1>:PORT. Instance 0 starts as the primary.
+
+    cfgserver fleet --groups 1000 --control 127.0.0.1:7999 &
+    cfgserver fleet --groups 1000 --list 2 | redis-cli -p 26379
+    redis-cli -p 7999 FLEET KILL primaries 0-99
+    redis-cli -p 7999 FLEET STATUS
+    redis-cli -p 7999 FLEET HELP
+
+Each instance needs one file descriptor, and one more for each connection. If the limit of a process is too low, start
+several fleets with different values of --first-group.";
+
+#[derive(Debug, Args)]
+pub(super) struct FleetLine {
+    #[command(flatten)]
+    layout: Layout,
+    /// Loopback address on which to accept FLEET KILL, HANG, REVIVE, STATUS and STATS
+    #[arg(long, value_name = "IP:PORT")]
+    control: Option<SocketAddr>,
+    /// Print a SENTINEL MONITOR command with this quorum for each group, and exit; with --shards, a fleet file
+    #[arg(long, value_name = "QUORUM")]
+    list: Option<u32>,
+    /// Certificate of the instances, which then speak nothing but TLS
+    #[arg(long, value_name = "FILE", requires = "tls_key_file")]
+    tls_cert_file: Option<PathBuf>,
+    /// Private key of --tls-cert-file
+    #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
+    tls_key_file: Option<PathBuf>,
+    /// Log level
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
+    log_level: LogLevel,
+}
+
+pub(super) fn read(line: FleetLine) -> Result<Invocation, UsageError> {
+    let layout = line.layout;
+    layout.check().map_err(UsageError::misused)?;
+    if let Some(quorum) = line.list {
+        return Ok(Invocation::Print(layout.monitor_lines(quorum)));
+    }
+    let control = line.control;
+    if let Some(address) = control.filter(|address| !address.ip().is_loopback()) {
+        // The port has no authentication.
+        return Err(UsageError::misused(format!(
+            "--control {address} is not a loopback address"
+        )));
+    }
+    let own = line.tls_cert_file.zip(line.tls_key_file);
+    let tls = Tls::load(TlsFiles {
+        server: own.map(|(certificate, key)| CertificateFiles { certificate, key }),
+        ..TlsFiles::default()
+    })?;
+    let config = Config { layout, control, tls };
+    Ok(Invocation::tool(move || Ok(run_fleet(&config, line.log_level))))
+}

@@ -1,0 +1,182 @@
+//! The overview of all commands, and the words that people try for them.
+
+use std::ffi::OsString;
+use std::fmt::Write;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, CommandFactory};
+
+use crate::{CommandLine, UsageError};
+
+/// The commands by what they are for.
+const GROUPS: [(&str, &[&str]); 4] = [
+    (
+        "Look",
+        &[
+            "status", "changes", "history", "lost", "config", "plan", "export", "help",
+        ],
+    ),
+    (
+        "Change",
+        &[
+            "failover",
+            "drain",
+            "undrain",
+            "balance",
+            "redis-cluster",
+            "region",
+            "joined",
+            "apply",
+            "split",
+            "import",
+            "forget-proxy",
+        ],
+    ),
+    (
+        "Run",
+        &[
+            "serve",
+            "check-config",
+            "agent",
+            "keeper",
+            "fleet",
+            "completions",
+            "man",
+        ],
+    ),
+    ("Repair", &["backup", "restore", "recover", "reset-password"]),
+];
+
+/// What is meant by words that are no commands. Other tools have some of them.
+const MEANT: &[(&str, &[&str])] = &[
+    ("cfgserver --version", &["version"]),
+    ("cfgserver status", &["check", "get", "health", "info", "show", "state"]),
+    ("cfgserver status groups", &["group", "groups", "list", "ls", "masters"]),
+    ("cfgserver status hosts", &["host", "hosts"]),
+    (
+        "cfgserver status nodes",
+        &["cluster", "leader", "members", "node", "nodes", "peers"],
+    ),
+    ("cfgserver status pools", &["pool", "pools"]),
+    ("cfgserver status proxies", &["proxies", "proxy"]),
+    ("cfgserver status regions", &["regions"]),
+    ("cfgserver status zones", &["zone", "zones"]),
+    (
+        "cfgserver failover GROUP",
+        &["elect", "move", "promote", "reelect", "switch", "switchover"],
+    ),
+    (
+        "cfgserver drain HOST --for TIME",
+        &["evacuate", "maintenance", "reboot"],
+    ),
+    ("cfgserver balance", &["rebalance"]),
+    ("cfgserver region takeover REGION", &["takeover"]),
+    ("cfgserver changes cancel GROUP", &["abort", "cancel"]),
+    ("cfgserver changes pause", &["pause"]),
+    ("cfgserver changes resume", &["continue", "resume", "unpause"]),
+    ("cfgserver history", &["audit", "events", "log", "logs"]),
+    ("cfgserver plan FILE", &["diff"]),
+    ("cfgserver import FILE", &["migrate", "sentinel"]),
+    ("cfgserver serve", &["daemon", "run", "server", "start"]),
+    ("cfgserver serve --join HOST", &["join"]),
+    ("cfgserver reset-password", &["passwd", "password"]),
+    (
+        "redis-cli -p 26379 SENTINEL MONITOR GROUP IP PORT QUORUM",
+        &["add", "monitor"],
+    ),
+];
+
+/// The command line, with its commands in groups.
+pub(super) fn program() -> Command {
+    let mut program = CommandLine::command();
+    let commands = overview(&program);
+    let template =
+        format!("{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{commands}Options:\n{{options}}{{after-help}}");
+    program = program.help_template(template);
+    program
+}
+
+fn overview(program: &Command) -> String {
+    let mut built = program.clone();
+    built.build();
+    let names = built.get_subcommands().map(|command| command.get_name().len());
+    let width = names.max().unwrap_or_default();
+    let mut text = String::new();
+    for (title, names) in GROUPS {
+        _ = writeln!(text, "{title}:");
+        for command in names.iter().filter_map(|name| built.find_subcommand(name)) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            _ = writeln!(text, "  {:<width$}  {about}", command.get_name());
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// The error for a command line that clap refuses.
+pub(super) fn refusal(error: &clap::Error, argv: &[OsString]) -> UsageError {
+    let word = match error.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(word)) if error.kind() == ErrorKind::InvalidSubcommand => word,
+        _ => return UsageError::usage(error),
+    };
+    let is_command = argv.get(1).is_some_and(|first| first == word.as_str());
+    let known = |(_, words): &&(&str, &[&str])| words.contains(&word.to_ascii_lowercase().as_str());
+    match MEANT.iter().find(known).filter(|_| is_command) {
+        Some((command, _)) => UsageError::misused(format!(
+            "there is no command '{word}'. Did you mean this?\n\n    {command}\n\nAll commands: cfgserver --help"
+        )),
+        None => UsageError::usage(error),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::{EXIT_USAGE, read};
+
+    #[test]
+    fn each_command_is_in_one_group_of_the_overview() {
+        let mut program = CommandLine::command();
+        program.build();
+        let all: BTreeSet<&str> = program.get_subcommands().map(Command::get_name).collect();
+        let grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
+        assert_eq!(grouped.len(), all.len());
+        assert_eq!(grouped.into_iter().collect::<BTreeSet<_>>(), all);
+        let help = super::program().render_help().to_string();
+        for line in [
+            "Look:\n  status ",
+            "\n\nRepair:\n  backup ",
+            "\n\nOptions:\n",
+            "--config",
+        ] {
+            assert!(help.contains(line), "{line}:\n{help}");
+        }
+    }
+
+    #[test]
+    fn words_that_people_try_lead_to_a_command() {
+        let program = CommandLine::command();
+        let mut seen = BTreeSet::new();
+        for (command, words) in MEANT {
+            let mut typed = command.split(' ');
+            if typed.next() == Some("cfgserver") {
+                let first = typed.next().unwrap();
+                assert!(
+                    first.starts_with("--") || program.find_subcommand(first).is_some(),
+                    "{command}"
+                );
+            }
+            for word in *words {
+                assert!(seen.insert(word) && program.find_subcommand(word).is_none(), "{word}");
+                let refusal = read(["cfgserver", word].map(OsString::from), []).unwrap_err();
+                assert_eq!(refusal.code, EXIT_USAGE);
+                assert!(refusal.to_string().contains(command), "{refusal}");
+            }
+        }
+        let misspelt = read(["cfgserver", "statsu"].map(OsString::from), []).unwrap_err();
+        assert!(misspelt.to_string().contains("'status'"), "{misspelt}");
+    }
+}

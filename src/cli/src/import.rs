@@ -1,0 +1,456 @@
+//! Options and help of `cfgserver import` and `cfgserver export`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use cfgserver_client::login::Login;
+use cfgserver_io::secret::Secret;
+use cfgserver_io::tls::TlsClient;
+use cfgserver_model::settings::mode_name;
+use cfgserver_model::{HostPort, Mode, RedisClusterName};
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+
+use crate::nodes::{NODES, NodesLine, OperatorLine, TlsLine, nodes, operator};
+use crate::tools::fleet_file;
+use crate::tools::import::{self, FoundUsers, Import, ImportOptions, Origin, Remote, Secrets, Value};
+use crate::{Invocation, UsageError, Variables};
+
+pub(super) const HELP: &str = r#"Without --apply, the command only prints the plan. An interrupted import can be repeated, and a second one
+changes nothing.
+
+  cfgserver import sentinel.conf                       # print the plan
+  cfgserver import sentinel.conf --apply               # monitor the groups, in mode observe
+  cfgserver import --from 10.0.0.1:26379 --apply       # the same from a running Sentinel
+  cfgserver import --from 10.0.0.1:26379 --from-tls --tls-ca-cert-file ca.crt   # from one that speaks TLS
+  cfgserver import --mode manage --apply               # after all Sentinels were stopped: let the nodes act
+  cfgserver import --mode observe --apply              # stop the nodes from acting
+  cfgserver export > groups.conf                       # the groups as lines of a sentinel.conf
+  cfgserver import --format toml */nutcracker.yml sentinel.conf > fleet.toml   # the pools of proxies, as a fleet file
+  cfgserver import --redis-cluster 10.1.0.1:7001 --name carts >> fleet.toml    # the section of a Redis Cluster
+
+The plan marks each group as new (+), with changed settings (~), unchanged (=) or refused (!). If one is refused,
+nothing is done at all: correct the group, or leave it out with --skip-refused or --without. In mode observe, the nodes
+send no orders to the instances, and adopt the failovers of Sentinel. Without --mode, new groups are in mode observe,
+and the others keep their mode.
+
+Included files are read as Redis reads them: their paths may be patterns, and are relative to the folder in which the
+import is started, or to dir if FILE sets it before the include.
+
+A running Sentinel does not return auth-user, auth-pass, rename-command and master-reboot-down-after-period. Passwords
+are never printed. They come from files that not everyone can read, or from the environment:
+
+  CFGSERVER_NODES                        --node
+  CFGSERVER_NODES_USER                   --node-user
+  CFGSERVER_NODES_PASSWORD_FILE          --node-password-file
+  CFGSERVER_NODES_PASSWORD               the password for the nodes
+  CFGSERVER_IMPORT_TO, ..._TO_USER,      the same for import alone
+  ..._TO_PASSWORD_FILE, ..._TO_PASSWORD
+  CFGSERVER_IMPORT_FROM_USER             --from-user
+  CFGSERVER_IMPORT_FROM_PASSWORD_FILE    --from-password-file
+  CFGSERVER_IMPORT_FROM_PASSWORD         the password for the Sentinel
+  CFGSERVER_IMPORT_AUTH_USER             --auth-user
+  CFGSERVER_IMPORT_AUTH_PASS_FILE        --auth-pass-file
+  CFGSERVER_IMPORT_AUTH_PASS             the password for the instances
+
+Options win over the environment, and a file over a password in the environment.
+
+Exit codes: 0 done, nothing to do, or only printed; 1 refused or failed; 64 invalid command line."#;
+
+pub(super) const EXPORT_HELP: &str = r#"The password comes from a file that not everyone can read, or from the environment:
+
+  CFGSERVER_NODES                        --node
+  CFGSERVER_NODES_USER                   --node-user
+  CFGSERVER_NODES_PASSWORD_FILE          --node-password-file
+  CFGSERVER_NODES_PASSWORD               the password for the nodes
+
+Options win over the environment, and a file over a password in the environment."#;
+
+#[derive(Debug, Args)]
+pub(super) struct ImportLine {
+    /// Path of a sentinel.conf; with --format toml, of the files of proxies as well
+    #[arg(value_name = "FILE", conflicts_with = "from")]
+    files: Vec<PathBuf>,
+    /// Print a fleet file with the pools of the proxies, and import nothing
+    #[arg(long, value_name = "toml", value_parser = ["toml"], conflicts_with_all = ["from", "apply", "mode"])]
+    format: Option<String>,
+    /// Print the section of the fleet file for the Redis Cluster of this node, and import nothing
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["files", "from", "apply", "mode"])]
+    redis_cluster: Option<HostPort>,
+    /// With --redis-cluster: its name in the file
+    #[arg(long, value_name = "NAME", requires = "redis_cluster", default_value = "main", value_parser = |name: &str| RedisClusterName::new(name))]
+    name: RedisClusterName,
+    /// With --redis-cluster: speak TLS with that node, with the same CAs and certificate as with the nodes
+    #[arg(long, requires = "redis_cluster")]
+    redis_cluster_tls: bool,
+    /// Address of a running Sentinel, instead of a file
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
+    from: Option<HostPort>,
+    /// Nodes of the cluster; the first one that answers is asked [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::of_node, visible_alias = "to")]
+    node: Vec<HostPort>,
+    /// User name for the nodes [env: CFGSERVER_NODES_USER]
+    #[arg(long, value_name = "NAME", visible_alias = "to-user")]
+    node_user: Option<String>,
+    /// File with the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in CFGSERVER_NODES_PASSWORD]
+    #[arg(long, value_name = "FILE", visible_alias = "to-password-file")]
+    node_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: TlsLine,
+    /// Mode of the groups; without FILE and --from, only the mode of the existing groups is changed
+    #[arg(long, value_name = "observe|manage", value_parser = mode())]
+    mode: Option<Mode>,
+    /// Import only groups whose names match, as in SENTINEL RESET; may be repeated [default: all]
+    #[arg(long, value_name = "PATTERN")]
+    group: Vec<String>,
+    /// Leave out groups whose names match; may be repeated
+    #[arg(long, value_name = "PATTERN")]
+    without: Vec<String>,
+    /// Apply the plan [default: only print it]
+    #[arg(long)]
+    apply: bool,
+    /// Let the nodes manage groups although Sentinels watch them: both replace primaries then, perhaps by different ones
+    #[arg(long)]
+    beside_sentinels: bool,
+    #[command(flatten)]
+    operator: OperatorLine,
+    /// Leave out refused groups and lines, instead of doing nothing at all
+    #[arg(long)]
+    skip_refused: bool,
+    /// Leave out notification-script and client-reconfig-script
+    #[arg(long)]
+    without_scripts: bool,
+    /// Take over requirepass, user and aclfile even if the cluster has groups, and serves clients without a login
+    #[arg(long, conflicts_with = "without_users")]
+    users: bool,
+    /// Leave out requirepass, user and aclfile
+    #[arg(long)]
+    without_users: bool,
+    /// Remove and monitor anew a group that the cluster has at another address, instead of refusing it
+    #[arg(long)]
+    replace: bool,
+    /// Set passwords again where the cluster has one, which cannot be compared, and users that differ
+    #[arg(long)]
+    secrets: bool,
+    /// User name for the Sentinel
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "files")]
+    from_user: Option<String>,
+    /// File with the password for the Sentinel
+    #[arg(long, value_name = "FILE", requires = "from", conflicts_with = "files")]
+    from_password_file: Option<PathBuf>,
+    /// Speak TLS with the Sentinel, with the same CAs and certificate as with the nodes
+    #[arg(long, requires = "from", conflicts_with = "files")]
+    from_tls: bool,
+    /// User name for the instances, for groups without a password in the source
+    #[arg(long, value_name = "NAME")]
+    auth_user: Option<String>,
+    /// File with the password for the instances, for groups without one in the source
+    #[arg(long, value_name = "FILE")]
+    auth_pass_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ExportLine {
+    /// Address of any node of the cluster [default: 127.0.0.1:26379]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
+    from: Option<HostPort>,
+    /// Print a fleet file, for cfgserver apply
+    #[arg(long, value_name = "toml", value_parser = ["toml"])]
+    format: Option<String>,
+    /// Change values in the files of a fleet, so that they say what is there now; comments and order stay
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "users")]
+    update: Vec<PathBuf>,
+    /// Print the users too, with the hashes of their passwords
+    #[arg(long, conflicts_with = "format")]
+    users: bool,
+    #[command(flatten)]
+    nodes: NodesLine,
+}
+
+/// The words of `--mode`.
+fn mode() -> impl TypedValueParser<Value = Mode> {
+    let words = [Mode::Observe, Mode::Manage].map(mode_name);
+    PossibleValuesParser::new(words).map(|word| match word == mode_name(Mode::Manage) {
+        true => Mode::Manage,
+        false => Mode::Observe,
+    })
+}
+
+/// Merges the options and the environment, and reads the file with the password.
+pub(super) fn read_export(line: ExportLine, variables: Variables) -> Result<Invocation, UsageError> {
+    let mut named = line.nodes;
+    named.node.extend(line.from);
+    let (nodes, _) = nodes(named, variables)?;
+    if !line.update.is_empty() {
+        return Ok(Invocation::tool(move || fleet_file::update_files(&line.update, &nodes)));
+    }
+    if line.format.is_some() {
+        return Ok(Invocation::tool(move || fleet_file::print_fleet(&nodes)));
+    }
+    let from = Remote {
+        place: nodes.places.into_iter().next().unwrap_or_else(default_node),
+        login: nodes.login,
+    };
+    Ok(Invocation::tool(move || import::print_groups(&from, line.users)))
+}
+
+pub(super) fn default_node() -> HostPort {
+    HostPort {
+        host: "127.0.0.1".to_owned(),
+        port: HostPort::OF_NODES,
+    }
+}
+
+/// Merges the options and the environment, checks them, and reads the files with passwords.
+pub(super) fn read_import(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
+    if let Some(node) = line.redis_cluster.clone() {
+        let mut login = server_login(&line, &variables)?;
+        (_, login.tls) = line.tls.clients(line.redis_cluster_tls)?;
+        return Ok(Invocation::tool(move || {
+            fleet_file::import_redis_cluster(&node, &line.name, &login)
+        }));
+    }
+    if line.format.is_some() {
+        return read_proxy_files(line, variables);
+    }
+    if line.files.len() > 1 {
+        let fault = "import takes one sentinel.conf; the files of several proxies need --format toml";
+        return Err(UsageError::misused(fault));
+    }
+    let file = line.files.into_iter().next();
+    let operator = operator(line.operator, &variables);
+    let mode = line.mode;
+    let (to_tls, from_tls) = line.tls.clients(line.from_tls)?;
+    let named = NodesLine {
+        node: line.node,
+        node_user: line.node_user,
+        node_password_file: line.node_password_file,
+        tls: TlsLine::default(),
+    };
+    let (mut to, _) = nodes(named, node_variables(&variables))?;
+    to.login.tls = to_tls;
+    let mut environment = Environment::read("CFGSERVER_IMPORT_", variables)?;
+    let origin = match (file, line.from, mode) {
+        (Some(file), _, _) => Origin::File(file),
+        (None, Some(place), _) => Origin::Live(Remote {
+            place,
+            login: environment.login(
+                line.from_user,
+                line.from_password_file,
+                from_tls,
+                ("FROM", "from-password-file"),
+            )?,
+        }),
+        (None, None, Some(mode)) => Origin::Cluster(mode),
+        (None, None, None) => {
+            let fault = "import needs a file, --from HOST:PORT, or --mode alone; see cfgserver import --help";
+            return Err(UsageError::misused(fault));
+        }
+    };
+    if matches!(origin, Origin::Live(_)) && mode == Some(Mode::Manage) {
+        let fault = "--mode manage cannot be used with --from, because the running Sentinel also replaces primaries: import \
+                     in mode observe, stop all Sentinels, then run import --mode manage";
+        return Err(UsageError::misused(fault));
+    }
+    if matches!(origin, Origin::Cluster(_)) && (line.replace || line.secrets) {
+        let fault = "--replace and --secrets need a file or --from HOST:PORT";
+        return Err(UsageError::misused(fault));
+    }
+    let mut auth = Vec::new();
+    if let Some(user) = line.auth_user.or_else(|| environment.take("AUTH_USER")) {
+        auth.push(("auth-user", Value::Open(text("auth-user", user.as_bytes())?)));
+    }
+    if let Some(password) = environment.password(line.auth_pass_file, "auth-pass-file", "AUTH_PASS")? {
+        auth.push(("auth-pass", Value::Secret(text("auth-pass-file", password.bytes())?)));
+    }
+    let options = ImportOptions {
+        mode,
+        only: line.group,
+        without: line.without,
+        without_scripts: line.without_scripts,
+        users: match (line.users, line.without_users) {
+            (true, _) => FoundUsers::Take,
+            (_, true) => FoundUsers::Leave,
+            _ => FoundUsers::TakeUnlessOpen,
+        },
+        replace: line.replace,
+        secrets: if line.secrets { Secrets::Set } else { Secrets::Keep },
+        auth,
+    };
+    let import = Import {
+        origin,
+        to,
+        options,
+        skip_refused: line.skip_refused,
+        apply: line.apply,
+        beside_sentinels: line.beside_sentinels,
+        operator,
+    };
+    Ok(Invocation::tool(move || import::run(&import)))
+}
+
+/// `--format toml`: the files are read, and the cluster only tells its groups.
+fn read_proxy_files(line: ImportLine, variables: Variables) -> Result<Invocation, UsageError> {
+    if line.files.is_empty() {
+        let fault = "import --format toml needs the files of the proxies, such as nutcracker.yml";
+        return Err(UsageError::misused(fault));
+    }
+    let server_login = server_login(&line, &variables)?;
+    let named = NodesLine {
+        node: line.node,
+        node_user: line.node_user,
+        node_password_file: line.node_password_file,
+        tls: line.tls,
+    };
+    let (nodes, are_named) = nodes(named, node_variables(&variables))?;
+    Ok(Invocation::tool(move || {
+        fleet_file::import_files(&line.files, &nodes, are_named, &server_login)
+    }))
+}
+
+/// The login at the servers that are imported, without TLS.
+fn server_login(line: &ImportLine, variables: &Variables) -> Result<Login, UsageError> {
+    let mut of_import = Environment::read("CFGSERVER_IMPORT_", variables.iter().cloned())?;
+    let user = line.auth_user.clone().or_else(|| of_import.take("AUTH_USER"));
+    Ok(Login {
+        user: user.unwrap_or_default(),
+        password: of_import.password(line.auth_pass_file.clone(), "auth-pass-file", "AUTH_PASS")?,
+        tls: None,
+    })
+}
+
+/// The variables that name the nodes. `CFGSERVER_IMPORT_TO` and its login replace those of all commands: a password for one cluster
+/// is not sent to another.
+fn node_variables(variables: &Variables) -> Variables {
+    const OF_IMPORT: &str = "CFGSERVER_IMPORT_TO";
+    let renamed = |(name, value): &(OsString, OsString)| {
+        let rest = name.to_str()?.strip_prefix(OF_IMPORT)?;
+        let is_set = !value.is_empty() && (rest.is_empty() || rest.starts_with('_'));
+        is_set.then(|| (OsString::from(format!("{NODES}{rest}")), value.clone()))
+    };
+    let own: Variables = variables.iter().filter_map(renamed).collect();
+    let is_replaced = |name: &OsString| {
+        let is_login = name.to_str().is_some_and(|name| name.starts_with(&format!("{NODES}_")));
+        !own.is_empty() && is_login || own.iter().any(|(new, _)| new == name)
+    };
+    let others = variables.iter().filter(|(name, _)| !is_replaced(name)).cloned();
+    others.chain(own.clone()).collect()
+}
+
+/// The environment variables of one subcommand, under their names without its prefix.
+pub(super) struct Environment {
+    variables: BTreeMap<String, String>,
+}
+
+impl Environment {
+    pub(super) fn read(
+        prefix: &'static str,
+        all: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, UsageError> {
+        let mut variables = BTreeMap::new();
+        for (name, value) in all {
+            let Some(name) = name.to_str().and_then(|name| name.strip_prefix(prefix)) else {
+                continue;
+            };
+            if value.is_empty() {
+                continue;
+            }
+            let value = value.into_string();
+            let value = value.map_err(|_| UsageError::cannot_start(format!("{prefix}{name}: not valid UTF-8")))?;
+            variables.insert(name.to_owned(), value);
+        }
+        Ok(Self { variables })
+    }
+
+    pub(super) fn take(&mut self, name: &str) -> Option<String> {
+        self.variables.remove(name)
+    }
+
+    /// The login on a server. The variables for it begin with `of`; `option` names the file with the password.
+    fn login(
+        &mut self,
+        user: Option<String>,
+        file: Option<PathBuf>,
+        tls: Option<TlsClient>,
+        (of, option): (&str, &'static str),
+    ) -> Result<Login, UsageError> {
+        let user = user.or_else(|| self.take(&format!("{of}_USER"))).unwrap_or_default();
+        let password = self.password(file, option, &format!("{of}_PASSWORD"))?;
+        Ok(Login { user, password, tls })
+    }
+
+    /// The login on a node: a user has a password.
+    pub(super) fn node_login(
+        &mut self,
+        user: Option<String>,
+        file: Option<PathBuf>,
+        tls: Option<TlsClient>,
+        names: (&str, &'static str),
+    ) -> Result<Login, UsageError> {
+        let login = self.login(user, file, tls, names)?;
+        if !login.user.is_empty() && login.password.is_none() {
+            let (_, password) = names;
+            let user = password.replace("password-file", "user");
+            return Err(UsageError::misused(format!("--{user} needs a password: --{password}")));
+        }
+        Ok(login)
+    }
+
+    /// Reads a password: from the file of the option, or the file of the environment, or the environment itself.
+    fn password(
+        &mut self,
+        file: Option<PathBuf>,
+        option: &'static str,
+        variable: &str,
+    ) -> Result<Option<Secret>, UsageError> {
+        let named = self.take(&format!("{variable}_FILE")).map(PathBuf::from);
+        if let Some(file) = file.or(named) {
+            return Ok(Some(Secret::read(&file, option)?));
+        }
+        Ok(self.take(variable).map(|password| Secret::new(password.as_bytes())))
+    }
+}
+
+/// Checks a text that is sent to the cluster. The error does not contain the text, which may be a password.
+fn text(option: &str, bytes: &[u8]) -> Result<String, UsageError> {
+    let text = std::str::from_utf8(bytes).ok();
+    let good = text.filter(|text| !text.bytes().any(|byte| byte.is_ascii_control()));
+    good.map(str::to_owned)
+        .ok_or_else(|| UsageError::cannot_start(format!("{option}: must be UTF-8 without control characters")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_of_import_are_those_of_every_command_unless_it_has_its_own() {
+        let read = |set: &[(&str, &str)]| -> BTreeMap<String, String> {
+            let set = set.iter().map(|(name, value)| (name.into(), value.into()));
+            let read = node_variables(&set.collect()).into_iter();
+            let text = |text: OsString| text.to_string_lossy().into_owned();
+            read.filter(|(name, _)| text(name.clone()).starts_with(NODES))
+                .map(|(name, value)| (text(name), text(value)))
+                .collect()
+        };
+        let map = |set: &[(&str, &str)]| -> BTreeMap<String, String> {
+            set.iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect()
+        };
+        let usual = [("CFGSERVER_NODES", "n1:1"), ("CFGSERVER_NODES_PASSWORD", "hush")];
+        assert_eq!(read(&usual), map(&usual));
+        let with = |more: &[(&'static str, &'static str)]| read(&[&usual, more].concat());
+        assert_eq!(with(&[("CFGSERVER_IMPORT_TO", "")]), map(&usual));
+        assert_eq!(
+            with(&[("CFGSERVER_IMPORT_TO", "n2:1")]),
+            map(&[("CFGSERVER_NODES", "n2:1")])
+        );
+        let login = with(&[("CFGSERVER_IMPORT_TO_PASSWORD_FILE", "p")]);
+        assert_eq!(
+            login,
+            map(&[("CFGSERVER_NODES", "n1:1"), ("CFGSERVER_NODES_PASSWORD_FILE", "p")])
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! Options and help of `cfgserver keeper`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use cfgserver_io::telemetry::{LogFormat, LogLevel};
+use cfgserver_keeper::KeeperConfig;
+use cfgserver_model::Address;
+use clap::Args;
+
+use crate::nodes::{NodesLine, nodes};
+use crate::run::run_keeper;
+use crate::{Invocation, UsageError, Variables, Whole};
+
+const HOUR_MS: u64 = 3_600_000;
+
+pub(super) const HELP: &str = "\
+A keeper belongs into each region, on a host with a disk. It follows the groups whose primaries are there, and the leader has the \
+replicas of other regions follow it. After a cut of the link they go on where they were.
+
+    cfgserver keeper --listen 10.1.0.5:6390 --dir /var/lib/cfgserver-keeper --node 10.1.0.1:26379,10.1.0.2:26379
+    redis-cli -h 10.1.0.5 -p 6390 INFO keeper      # what it follows
+
+Manual: docs/keeper.md";
+
+#[derive(Debug, Args)]
+pub(super) struct KeeperLine {
+    /// Address for the replicas of other regions
+    #[arg(long, value_name = "IP:PORT")]
+    listen: SocketAddr,
+    /// Address under which replicas and nodes know this keeper [default: that of --listen]
+    #[arg(long, value_name = "IP:PORT")]
+    advertise: Option<Address>,
+    /// Folder for the histories of the groups
+    #[arg(long, value_name = "FOLDER")]
+    dir: PathBuf,
+    /// Hours for which a history is kept
+    #[arg(long, value_name = "HOURS", default_value = "24")]
+    keep_hours: Whole<1, 8_760>,
+    /// Most bytes of all histories on disk; the oldest parts go
+    #[arg(long, value_name = "BYTES", default_value = "10737418240")]
+    disk_bytes: Whole<{ 64 << 20 }, { 1 << 50 }>,
+    #[command(flatten)]
+    nodes: NodesLine,
+    /// Log level
+    #[arg(long, value_name = "LEVEL", default_value = "info")]
+    log_level: LogLevel,
+    /// Format of the log
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    log_format: LogFormat,
+}
+
+pub(super) fn read(mut line: KeeperLine, variables: Variables) -> Result<Invocation, UsageError> {
+    let tls = line.nodes.tls.own()?;
+    let (nodes, _) = nodes(line.nodes, variables)?;
+    let listen = Address {
+        ip: line.listen.ip(),
+        port: line.listen.port(),
+    };
+    let address = line.advertise.unwrap_or(listen);
+    if address.ip.is_unspecified() || address.port == 0 {
+        return Err(UsageError::misused(
+            "keeper needs --advertise IP:PORT: replicas cannot connect to the address of --listen",
+        ));
+    }
+    let config = KeeperConfig {
+        listen: line.listen,
+        address,
+        dir: line.dir,
+        keep_ms: line.keep_hours.get() * HOUR_MS,
+        disk_bytes: line.disk_bytes.get(),
+        nodes,
+        tls,
+    };
+    Ok(Invocation::tool(move || {
+        Ok(run_keeper(&config, line.log_level, line.log_format))
+    }))
+}

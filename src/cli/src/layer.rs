@@ -1,0 +1,465 @@
+//! The settings of one source: the options, the environment or the file.
+//!
+//! All three sources use the same type, so that each setting exists in all of them, and its value has the same text.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use anyhow::anyhow;
+use cfgserver_failover::detection::Probing;
+use cfgserver_io::telemetry::{LogFormat, LogLevel};
+use cfgserver_io::tls::AuthClients;
+use cfgserver_model::{HostPort, Networks, NodeId};
+use cfgserver_node::{ReadPolicy, RunScripts};
+use cfgserver_raft::peers::RoundTrip;
+use clap::{Arg, Args, Command, FromArgMatches, ValueEnum, ValueHint};
+
+const ENVIRONMENT_PREFIX: &str = "CFGSERVER_";
+const HOUR_MS: u64 = 3_600_000;
+
+/// Adds [`Layer::over`] to the settings, so that each is declared once.
+macro_rules! layer {
+    ($(#[$about:meta])* pub struct Layer { $($(#[$option:meta])* pub $name:ident: $value:ty,)* }) => {
+        $(#[$about])*
+        pub struct Layer { $($(#[$option])* pub $name: $value,)* }
+
+        impl Layer {
+            /// Merges two sources: the settings of `below` apply where this source has none.
+            #[must_use]
+            pub fn over(self, below: Self) -> Self {
+                Self { $($name: self.$name.or(below.$name),)* }
+            }
+        }
+    };
+}
+
+layer! {
+    /// The settings of one source. Each may be missing.
+    #[derive(Clone, Debug, Default, PartialEq, Args)]
+    pub struct Layer {
+        /// Id of this node, unique in its cluster and never reused [default: 1]
+        #[arg(long, value_name = "ID")]
+        pub node_id: Option<Whole<1, { i64::MAX as u64 }>>,
+        /// Address to listen on [default: 127.0.0.1:26379]
+        #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+        pub listen: Option<SocketAddr>,
+        /// Address of a second, read-only listener for old proxies: it publishes only changed addresses, and only of groups
+        /// that these proxies support. It needs another port number than --listen [default: none]
+        #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+        pub proxy_listen: Option<SocketAddr>,
+        /// Addresses and networks whose clients may connect to --proxy-listen; other connections are reset, with at most one
+        /// line a minute and address in the log [default: all]
+        #[arg(long, value_name = "CIDR,...")]
+        pub proxy_allow: Option<Networks>,
+        /// Address for HTTP: the page for browsers, metrics for Prometheus, the health of this node, and status as JSON. It needs
+        /// a port number of its own [default: none]
+        #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+        pub http_listen: Option<SocketAddr>,
+        /// Folder for the data of this node [default: ./cfgserver-data]
+        #[arg(long, value_name = "FOLDER")]
+        pub data_dir: Option<PathBuf>,
+        /// Folder for the writes that a failover has lost, as commands; only the user of this node can read them [default: none]
+        #[arg(long, value_name = "FOLDER")]
+        pub lost_writes_dir: Option<PathBuf>,
+        /// Most bytes of all files in --lost-writes-dir; the oldest ones go [default: 1073741824]
+        #[arg(long, value_name = "BYTES")]
+        pub lost_writes_bytes: Option<Whole<4_096, { 1 << 50 }>>,
+        /// Found a cluster of these nodes, this one included, 15 at most; the same value on every node. A node that has data
+        /// ignores it [default: a cluster of this node alone]
+        #[arg(long, value_name = "ID=HOST[:PORT],...")]
+        pub peers: Option<Peers>,
+        /// Start without data, and wait to be added to the cluster of this node; excludes --peers
+        #[arg(long, value_name = "HOST[:PORT]", value_parser = HostPort::of_node)]
+        pub join: Option<HostPort>,
+        /// Address of this node for peers and clients. Needed where others cannot reach that of --listen, such as 0.0.0.0, or
+        /// where addresses are translated [default: its entry in --peers, or --listen]
+        #[arg(long, value_name = "HOST:PORT")]
+        pub advertise: Option<HostPort>,
+        /// File with the secret that the nodes of a cluster share. Several nodes need one as soon as an address is not loopback
+        #[arg(long, value_name = "FILE")]
+        pub cluster_secret_file: Option<PathBuf>,
+        /// File with the former secret, which is accepted too while the nodes get a new one [default: none]
+        #[arg(long, value_name = "FILE")]
+        pub previous_cluster_secret_file: Option<PathBuf>,
+        /// Address where clients must speak TLS. Without --listen it is the only one [default: none]
+        #[arg(long, value_name = "IP:PORT", value_parser = ip_port)]
+        pub tls_listen: Option<SocketAddr>,
+        /// Certificate of this node in PEM form, followed by those of intermediate CAs. With it, clients of --listen may speak
+        /// TLS as well
+        #[arg(long, value_name = "FILE")]
+        pub tls_cert_file: Option<PathBuf>,
+        /// Private key of --tls-cert-file
+        #[arg(long, value_name = "FILE")]
+        pub tls_key_file: Option<PathBuf>,
+        /// Certificate that this node shows to Redis instances and peers [default: --tls-cert-file]
+        #[arg(long, value_name = "FILE")]
+        pub tls_client_cert_file: Option<PathBuf>,
+        /// Private key of --tls-client-cert-file
+        #[arg(long, value_name = "FILE")]
+        pub tls_client_key_file: Option<PathBuf>,
+        /// Certificates of the CAs that this node trusts
+        #[arg(long, value_name = "FILE")]
+        pub tls_ca_cert_file: Option<PathBuf>,
+        /// Whether clients that speak TLS need a certificate; optional: they may have none, but not a wrong one
+        /// [default: yes with --tls-ca-cert-file, otherwise no]
+        #[arg(long, value_name = "YES|NO|OPTIONAL")]
+        pub tls_auth_clients: Option<AuthClients>,
+        /// Connect to the other nodes by TLS [default: no]
+        #[arg(long, value_name = "YES|NO")]
+        pub tls_peers: Option<YesNo>,
+        /// Log level [default: info]
+        #[arg(long, value_name = "LEVEL")]
+        pub log_level: Option<LogLevel>,
+        /// Format of the log [default: text]
+        #[arg(long, value_name = "FORMAT")]
+        pub log_format: Option<LogFormat>,
+        /// Reply to every connection on --listen exactly as Sentinel does: every subscriber gets every event, and INFO sentinel
+        /// has Sentinel's order and count, also for proxies that cannot handle that. Serve those on --proxy-listen [default: no]
+        #[arg(long, value_name = "YES|NO")]
+        pub strict_sentinel: Option<YesNo>,
+        /// yes: clients on other machines can only read until they have logged in with a password [default: no]
+        #[arg(long, value_name = "YES|NO")]
+        pub protected: Option<YesNo>,
+        /// yes: as --protected yes, in a cluster that this node founds with it; where --protected is set, that holds. The Debian
+        /// package and the image have it [default: no]
+        #[arg(long, value_name = "YES|NO")]
+        pub protect_new_cluster: Option<YesNo>,
+        /// applied: answer lookups from the state that this node has applied, also without a majority; contact: reply -LOADING
+        /// while no majority has been in contact with the leader for 550 ms. Connections stay open [default: applied]
+        #[arg(long, value_name = "POLICY")]
+        pub read_policy: Option<ReadPolicy>,
+        /// Refuse SENTINEL SET of notification-script and client-reconfig-script on this node, and run no scripts
+        /// [default: yes]
+        #[arg(long, value_name = "YES|NO")]
+        pub deny_scripts_reconfig: Option<YesNo>,
+        /// leader: run scripts only while this node is the leader, so that they run once for each event; always: run them on
+        /// this node at any time, as every Sentinel does [default: leader]
+        #[arg(long, value_name = "WHEN")]
+        pub run_scripts: Option<RunScripts>,
+        /// all: every node probes every primary at full rate, and the leader also the replicas; few: only the leader and enough
+        /// other nodes for a quorum and one more probe a primary, for large fleets. The same value on every node [default: all]
+        #[arg(long, value_name = "NODES")]
+        pub probed_by: Option<ProbedBy>,
+        /// Longest round trip between two nodes, in milliseconds, at which the leader stays stable; the same value on every
+        /// node, 200 to 800. A dead leader is replaced after 5 to 8 times this value, and a leader that is cut off can send
+        /// orders for up to 3 times this value [default: 200]
+        #[arg(long, value_name = "MS")]
+        pub round_trip_ms: Option<Whole<{ RoundTrip::USUAL_MS }, 800>>,
+        /// Most connections at the same time, 128 to 1000000 [default: 10000]
+        #[arg(long, value_name = "COUNT")]
+        pub connections_max: Option<Whole<128, 1_000_000>>,
+        /// How many of them are reserved for peers and operators, 8 or more [default: 64]
+        #[arg(long, value_name = "COUNT")]
+        pub connections_reserve: Option<Whole<8, 1_000_000>>,
+        /// Bytes that may be queued for a subscriber before it is disconnected, 4096 to 1073741824 [default: 33554432]
+        #[arg(long, value_name = "BYTES")]
+        pub subscriber_queue_bytes: Option<Whole<4_096, 1_073_741_824>>,
+        /// Time limit for receiving the rest of an incomplete request, in milliseconds, 100 to 3600000 [default: 60000]
+        #[arg(long, value_name = "MS")]
+        pub half_frame_ms: Option<Whole<100, HOUR_MS>>,
+        /// Time limit for a write that is forwarded to the leader, in milliseconds, 100 to 3600000 [default: 5000]
+        #[arg(long, value_name = "MS")]
+        pub forward_ms: Option<Whole<100, HOUR_MS>>,
+        /// Shortest pause between two probes of an instance, in milliseconds, 10 to 1000 [default: 50]
+        #[arg(long, value_name = "MS")]
+        pub probe_floor_ms: Option<Whole<10, 1_000>>,
+        /// Pause between two INFO of a healthy instance, in milliseconds, 100 to 3600000 [default: 10000]
+        #[arg(long, value_name = "MS")]
+        pub info_every_ms: Option<Whole<100, HOUR_MS>>,
+        /// If this node itself was paused for at least this time, the pause does not count as silence of an instance, in
+        /// milliseconds, 100 to 60000 [default: 500]
+        #[arg(long, value_name = "MS")]
+        pub stall_ms: Option<Whole<100, 60_000>>,
+        /// TOML file with settings, which have the names of these options
+        #[arg(long, value_name = "FILE")]
+        pub config: Option<PathBuf>,
+    }
+}
+
+impl Layer {
+    /// Reads the settings from the environment.
+    ///
+    /// An empty variable counts as not set. Unknown variables with our prefix are ignored, because Kubernetes sets some for a
+    /// service called cfgserver.
+    pub fn from_environment(environment: impl IntoIterator<Item = (OsString, OsString)>) -> anyhow::Result<Self> {
+        let set: BTreeMap<OsString, OsString> =
+            environment.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        let mut layer = Self::default();
+        for option in Self::names().iter().map(String::as_str).chain(["config"]) {
+            let variable = format!("{ENVIRONMENT_PREFIX}{}", option.to_ascii_uppercase().replace('-', "_"));
+            let Some(value) = set.get(&OsString::from(&variable)) else {
+                continue;
+            };
+            let one = Self::of_option(option, value);
+            layer = one.map_err(|fault| anyhow!("{variable}: {fault}"))?.over(layer);
+        }
+        Ok(layer)
+    }
+
+    /// Names of the settings that a file may have.
+    pub(super) fn names() -> Vec<String> {
+        let options = options();
+        let names = options.get_arguments().filter_map(Arg::get_long);
+        names.filter(|name| *name != "config").map(str::to_owned).collect()
+    }
+
+    /// Parses one setting. The error is one line.
+    pub(super) fn of_option(option: &str, value: &OsStr) -> Result<Self, String> {
+        let options = options();
+        let argument = options
+            .get_arguments()
+            .find(|argument| argument.get_long() == Some(option));
+        let value = argument.map_or_else(|| value.to_owned(), |argument| as_typed(argument, value));
+        let mut word = OsString::from(format!("--{option}="));
+        word.push(value);
+        let matches = options.try_get_matches_from([word]);
+        let layer = matches.and_then(|matches| Self::from_arg_matches(&matches));
+        layer.map_err(|error| crate::error::one_line(&error))
+    }
+}
+
+fn options() -> Command {
+    Layer::augment_args(Command::new("settings").no_binary_name(true).disable_help_flag(true))
+}
+
+/// Normalises a value of a file or variable for the command line parser: `true` means `yes`, keywords may have capital
+/// letters, and spaces or line ends around the value are removed.
+fn as_typed(argument: &Arg, value: &OsStr) -> OsString {
+    let Some(text) = value.to_str() else {
+        return value.to_owned();
+    };
+    let text = text.trim_end_matches(['\r', '\n']);
+    if argument.get_value_hint() != ValueHint::Unknown {
+        return text.into();
+    }
+    if argument.get_possible_values().is_empty() {
+        return text.trim().into();
+    }
+    match text.trim().to_ascii_lowercase().as_str() {
+        "true" => "yes".into(),
+        "false" => "no".into(),
+        word => word.into(),
+    }
+}
+
+fn ip_port(text: &str) -> Result<SocketAddr, String> {
+    text.parse()
+        .map_err(|_| format!("'{text}' is not IP:PORT, such as 127.0.0.1:26379 or [::1]:26379"))
+}
+
+/// A whole number from `MIN` to `MAX`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Whole<const MIN: u64, const MAX: u64>(u64);
+
+impl<const MIN: u64, const MAX: u64> Whole<MIN, MAX> {
+    pub fn get(self) -> u64 {
+        self.0
+    }
+}
+
+impl<const MIN: u64, const MAX: u64> FromStr for Whole<MIN, MAX> {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // A text that is not a number gets the same error as one out of range.
+        let number = text.parse().ok().filter(|number| (MIN..=MAX).contains(number));
+        let fault = || format!("must be a whole number from {MIN} to {MAX}");
+        number.map(Self).ok_or_else(fault)
+    }
+}
+
+/// The founding nodes of a cluster: `1=host:port,2=host:port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peers(pub BTreeMap<NodeId, HostPort>);
+
+impl Peers {
+    /// Most founding nodes. More than five are hardly ever useful, so a longer list is probably a mistake.
+    const COUNT_MAX: usize = 15;
+}
+
+impl FromStr for Peers {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut peers = BTreeMap::new();
+        for entry in text.split(',').map(str::trim) {
+            let (id, address) = entry
+                .split_once('=')
+                .ok_or_else(|| format!("'{entry}' is not ID=HOST:PORT"))?;
+            let id: NodeId = id
+                .parse()
+                .ok()
+                .filter(|id| *id > 0)
+                .ok_or_else(|| format!("'{id}' is not a node id of 1 or more"))?;
+            let address = HostPort::of_node(address).map_err(|fault| fault.to_string())?;
+            if let Some((other, _)) = peers.iter().find(|(_, known)| **known == address) {
+                return Err(format!("nodes {other} and {id} have the same address {address}"));
+            }
+            if peers.insert(id, address).is_some() {
+                return Err(format!("node id {id} is given twice"));
+            }
+        }
+        if peers.len() > Self::COUNT_MAX {
+            return Err(format!("more than {} nodes", Self::COUNT_MAX));
+        }
+        Ok(Self(peers))
+    }
+}
+
+impl fmt::Display for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, (id, address)) in self.0.iter().enumerate() {
+            let comma = if index == 0 { "" } else { "," };
+            write!(f, "{comma}{id}={address}")?;
+        }
+        Ok(())
+    }
+}
+
+/// `yes` or `no`, as in a redis.conf.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum YesNo {
+    Yes,
+    No,
+}
+
+/// [`Probing`], as a word of the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ProbedBy {
+    /// All nodes
+    All,
+    /// The leader, and enough other nodes for a quorum and one more
+    Few,
+}
+
+impl From<ProbedBy> for Probing {
+    fn from(word: ProbedBy) -> Self {
+        match word {
+            ProbedBy::All => Self::All,
+            ProbedBy::Few => Self::Few,
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    fn environment(pairs: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
+        pairs.iter().map(|(name, value)| (name.into(), value.into())).collect()
+    }
+
+    #[test]
+    fn every_option_is_read_from_the_environment() {
+        let options = Layer::augment_args(Command::new("test"));
+        for option in options.get_arguments().filter_map(|option| option.get_long()) {
+            let variable = format!("CFGSERVER_{}", option.to_uppercase().replace('-', "_"));
+            let value = match option {
+                "listen" | "tls-listen" | "proxy-listen" | "http-listen" | "join" | "advertise" => "127.0.0.1:7",
+                "peers" => "1=127.0.0.1:7",
+                "proxy-allow" => "10.0.0.0/8",
+                "log-level" => "warn",
+                "log-format" => "json",
+                "strict-sentinel"
+                | "protected"
+                | "protect-new-cluster"
+                | "deny-scripts-reconfig"
+                | "tls-auth-clients"
+                | "tls-peers" => "yes",
+                "read-policy" => "contact",
+                "probed-by" => "few",
+                "run-scripts" => "always",
+                "round-trip-ms" => "300",
+                _ => "4096",
+            };
+            let layer = Layer::from_environment(environment(&[(&variable, value)]));
+            if option == "probe-floor-ms" {
+                assert!(layer.unwrap_err().to_string().contains("from 10 to 1000"));
+            } else {
+                assert_ne!(layer.unwrap(), Layer::default(), "{variable} is not read");
+            }
+        }
+    }
+
+    #[test]
+    fn an_empty_or_unknown_variable_counts_as_not_set() {
+        let pairs = [
+            ("CFGSERVER_NODE_ID", ""),
+            ("CFGSERVER_PORT", "tcp://10.0.0.1"),
+            ("PATH", "/bin"),
+        ];
+        assert_eq!(Layer::from_environment(environment(&pairs)).unwrap(), Layer::default());
+    }
+
+    #[test]
+    fn a_bad_variable_is_named_on_one_line() {
+        let error = Layer::from_environment(environment(&[("CFGSERVER_NODE_ID", "0")])).unwrap_err();
+        let text = error.to_string();
+        assert!(
+            text.starts_with("CFGSERVER_NODE_ID: ") && text.lines().count() == 1,
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_listen_address_must_be_an_ip_address() {
+        let fault = ip_port("localhost:26379").unwrap_err();
+        assert!(fault.starts_with("'localhost:26379' is not IP:PORT"), "{fault}");
+        assert!(ip_port("[::1]:26379").is_ok());
+    }
+
+    #[test]
+    fn the_upper_source_wins() {
+        let above = Layer::of_option("node-id", "3".as_ref()).unwrap();
+        let below = [("CFGSERVER_NODE_ID", "4"), ("CFGSERVER_STALL_MS", "700")];
+        let below = Layer::from_environment(environment(&below)).unwrap();
+        let both = above.over(below);
+        assert_eq!(both.node_id.unwrap().get(), 3);
+        assert_eq!(both.stall_ms.unwrap().get(), 700);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod values_tests {
+    use super::*;
+
+    #[test]
+    fn peers_are_shown_in_the_order_of_their_ids() {
+        let peers: Peers = "3=c:3, 1=a:1,2=[::2]:2".parse().unwrap();
+        assert_eq!(peers.to_string(), "1=a:1,2=[::2]:2,3=c:3");
+        let without_ports: Peers = "1=10.0.0.1,2=10.0.0.2".parse().unwrap();
+        assert_eq!(without_ports.to_string(), "1=10.0.0.1:26379,2=10.0.0.2:26379");
+    }
+
+    #[test]
+    fn malformed_peers_are_refused_with_the_reason() {
+        for (text, fault) in [
+            ("", "'' is not ID=HOST:PORT"),
+            ("1=a:1,", "'' is not ID=HOST:PORT"),
+            ("a:1", "'a:1' is not ID=HOST:PORT"),
+            ("0=a:1", "'0' is not a node id of 1 or more"),
+            ("-1=a:1", "'-1' is not a node id of 1 or more"),
+            ("1=a:", "'a:' is not HOST:PORT"),
+            ("1=a:1,1=b:1", "node id 1 is given twice"),
+            ("1=a:1,2=A:1", "nodes 1 and 2 have the same address a:1"),
+        ] {
+            assert_eq!(text.parse::<Peers>().unwrap_err().to_string(), fault, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_error_for_a_number_has_its_range() {
+        type Small = Whole<2, 9>;
+        assert_eq!("9".parse::<Small>().unwrap().get(), 9);
+        for text in ["1", "10", "-3", "x", "", "99999999999999999999"] {
+            let fault = text.parse::<Small>().unwrap_err().to_string();
+            assert_eq!(fault, "must be a whole number from 2 to 9", "{text}");
+        }
+    }
+}

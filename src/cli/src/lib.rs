@@ -1,0 +1,401 @@
+//! The command line: reads arguments, environment and configuration file into one checked value, and runs it.
+//!
+//! [`read`] opens no socket and no data directory, starts no task and logs nothing. It reads only the configuration file and
+//! files with secrets. [`tools`] has the subcommands for operators. Only the binary and tests may depend on this crate.
+
+mod agent;
+mod backup;
+mod changes;
+mod check;
+mod error;
+mod file;
+mod fleet;
+mod help;
+mod import;
+mod keeper;
+mod layer;
+mod manual;
+mod nodes;
+mod reset_password;
+mod run;
+mod serve;
+mod tls;
+mod to_toml;
+pub mod tools;
+
+use std::ffi::OsString;
+use std::fmt;
+use std::path::PathBuf;
+
+pub use agent::AgentVerb;
+use cfgserver_agent::Config;
+use cfgserver_node::ServeConfig;
+use clap::{Parser, Subcommand};
+use clap_complete::Shell;
+pub use error::UsageError;
+pub use layer::{Layer, Peers, Whole, YesNo};
+pub use run::run;
+
+use crate::nodes::{Asking, Changing};
+use crate::tools::backup::RecoverOptions;
+use crate::tools::changes::{BalanceOptions, FailoverOptions, ForgetProxyOptions, UndrainOptions};
+use crate::tools::fleet_file::PlanOptions;
+use crate::tools::history::HistoryOptions;
+use crate::tools::lost::LostOptions;
+use crate::tools::redis_config::ConfigOptions;
+use crate::tools::split::SplitOptions;
+use crate::tools::status::StatusOptions;
+
+type Variables = Vec<(OsString, OsString)>;
+
+/// Exit code for success.
+pub const EXIT_OK: u8 = 0;
+/// Exit code when the program cannot start, for example because settings contradict each other, a file cannot be read, or a
+/// port is in use.
+pub const EXIT_CANNOT_START: u8 = 1;
+/// Exit code for an invalid command line.
+pub const EXIT_USAGE: u8 = 64;
+/// Exit code when a running node failed in a way that leaves its state unknown.
+pub const EXIT_FATAL: u8 = 70;
+
+const AFTER_HELP: &str = "The options of serve and check-config can also be set in the environment \
+(CFGSERVER_NODE_ID for --node-id) and in the file given with --config (node-id = 1). The command line overrides the \
+environment, which overrides the file.";
+
+const COMPLETIONS_HELP: &str = "\
+Where shells look for it (the Debian package has these files):
+  cfgserver completions bash > /etc/bash_completion.d/cfgserver
+  cfgserver completions zsh > /usr/local/share/zsh/site-functions/_cfgserver
+  cfgserver completions fish > /etc/fish/completions/cfgserver.fish";
+
+#[derive(Debug, Parser)]
+#[command(name = "cfgserver", version, about, after_help = AFTER_HELP)]
+struct CommandLine {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Run a node
+    #[command(after_help = AFTER_HELP)]
+    Serve(Box<Layer>),
+    /// Check the configuration of `serve`, and print it with all defaults
+    #[command(after_help = AFTER_HELP)]
+    CheckConfig(Box<Layer>),
+    /// Keep the configuration file of a proxy without Sentinel support up to date
+    #[command(after_help = agent::HELP)]
+    Agent(Box<agent::AgentLine>),
+    /// Keep the replication history of groups on disk, for replicas in other regions
+    #[command(after_help = keeper::HELP)]
+    Keeper(Box<keeper::KeeperLine>),
+    /// Import the groups of a Redis Sentinel, from its file or from the running process
+    #[command(after_help = import::HELP)]
+    Import(Box<import::ImportLine>),
+    /// Show what needs attention: groups, hosts, pools and nodes
+    #[command(after_help = tools::status::HELP)]
+    Status(Box<Asking<StatusOptions>>),
+    /// Show planned work that is left to do, pause all of it, or let it go on
+    #[command(after_help = changes::HELP)]
+    Changes(Box<changes::ChangesLine>),
+    /// Give a group another primary
+    #[command(after_help = tools::changes::FAILOVER_HELP)]
+    Failover(Box<Changing<FailoverOptions>>),
+    /// Move the primaries away from hosts before a reboot
+    #[command(after_help = tools::changes::DRAIN_HELP)]
+    Drain(Box<changes::DrainLine>),
+    /// Spread the primaries over hosts and zones again
+    #[command(after_help = tools::changes::BALANCE_HELP)]
+    Balance(Box<Changing<BalanceOptions>>),
+    /// Show how far behind each region is, and move primaries from one to the other
+    #[command(after_help = changes::REGION_HELP)]
+    Region(Box<changes::RegionLine>),
+    /// Show replication lag and conflicts of joined (active-active) pools (preview)
+    #[command(after_help = tools::changes::JOINED_HELP)]
+    Joined(Box<Changing<tools::changes::JoinedOptions>>),
+    /// Move a primary or slots of a Redis Cluster, replace a node, or bring a lost majority back
+    #[command(subcommand, after_help = tools::changes::REDIS_CLUSTER_HELP)]
+    RedisCluster(changes::RedisClusterVerb),
+    /// End a drain, and give the host its primaries back
+    #[command(after_help = tools::changes::DRAIN_HELP)]
+    Undrain(Box<Changing<UndrainOptions>>),
+    /// Take a proxy that is gone for good out of the list of proxies
+    #[command(after_help = tools::changes::FORGET_PROXY_HELP)]
+    ForgetProxy(Box<Changing<ForgetProxyOptions>>),
+    /// Show who changed what, when and why, and how long each change of a primary took
+    #[command(after_help = tools::history::HELP)]
+    History(Box<Asking<HistoryOptions>>),
+    /// Show the writes that failovers have lost
+    #[command(after_help = tools::lost::HELP)]
+    Lost(Box<Asking<LostOptions>>),
+    /// Show where the Redis instances differ in any setting
+    #[command(after_help = tools::redis_config::HELP)]
+    Config(Box<Asking<ConfigOptions>>),
+    /// Show what a fleet file would change
+    #[command(after_help = tools::fleet_file::HELP)]
+    Plan(Box<Asking<PlanOptions>>),
+    /// Make the cluster as a fleet file says
+    #[command(after_help = tools::fleet_file::HELP)]
+    Apply(Box<changes::ApplyLine>),
+    /// Print the servers that give a pool more groups, for the fleet file
+    #[command(after_help = tools::split::HELP)]
+    Split(Box<Asking<SplitOptions>>),
+    /// Print the groups of the cluster as lines of a sentinel.conf, or as a fleet file, without passwords
+    #[command(after_help = import::EXPORT_HELP)]
+    Export(Box<import::ExportLine>),
+    /// Write the whole state of the cluster to standard output, with all passwords
+    #[command(after_help = backup::HELP)]
+    Backup(Box<backup::BackupLine>),
+    /// Make the data directory of a new cluster from a backup
+    #[command(after_help = backup::HELP)]
+    Restore(Box<backup::RestoreLine>),
+    /// Let the last node of a cluster go on alone, when the majority is lost for good
+    #[command(after_help = tools::backup::RECOVER_HELP)]
+    Recover(RecoverOptions),
+    /// Replace a lost password, with access to the data directory of a running node
+    #[command(after_help = reset_password::HELP)]
+    ResetPassword(reset_password::ResetLine),
+    /// Simulate thousands of Redis instances, for benchmarks and capacity planning
+    #[command(after_help = fleet::HELP)]
+    Fleet(fleet::FleetLine),
+    /// Print a script that completes commands and options in a shell
+    #[command(after_help = COMPLETIONS_HELP)]
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+    /// Write the manual pages
+    Man {
+        /// Folder for the pages; made if it is missing
+        #[arg(value_name = "FOLDER")]
+        folder: PathBuf,
+    },
+}
+
+/// What the program has to do, with its checked configuration.
+#[derive(Debug)]
+pub enum Invocation {
+    Serve(Box<ServeConfig>),
+    /// Run the agent, or what is asked of it instead.
+    Agent(Option<AgentVerb>, Box<Config>),
+    /// A command that needs no node here.
+    Tool(Tool),
+    /// Print the configuration of a node, and its warnings.
+    Check(Box<ServeConfig>),
+    Print(String),
+}
+
+/// What a tool has to do; returns the exit code.
+pub struct Tool(Box<dyn FnOnce() -> anyhow::Result<u8>>);
+
+impl fmt::Debug for Tool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tool")
+    }
+}
+
+impl Invocation {
+    fn tool(run: impl FnOnce() -> anyhow::Result<u8> + 'static) -> Self {
+        Self::Tool(Tool(Box::new(run)))
+    }
+}
+
+/// Reads the arguments (the first one is the name of the program), the environment, and the files that they name.
+pub fn read(
+    argv: impl IntoIterator<Item = OsString>,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<Invocation, UsageError> {
+    let argv: Vec<OsString> = argv.into_iter().collect();
+    let line = match CommandLine::try_parse_from(&argv) {
+        Ok(line) => line,
+        Err(error) => {
+            // Only a text needs the overview of all commands.
+            let error = help::program().try_get_matches_from(&argv).err().unwrap_or(error);
+            return match error.use_stderr() {
+                false => Ok(Invocation::Print(error.to_string())),
+                true => Err(help::refusal(&error, &argv)),
+            };
+        }
+    };
+    let environment: Variables = environment.into_iter().collect();
+    match line.verb {
+        Verb::Serve(flags) => Ok(Invocation::Serve(file::load(*flags, environment)?.into())),
+        Verb::CheckConfig(flags) => Ok(Invocation::Check(file::load(*flags, environment)?.into())),
+        Verb::Agent(line) => agent::read(*line, environment),
+        Verb::Keeper(line) => keeper::read(*line, environment),
+        Verb::Import(line) => import::read_import(*line, environment),
+        Verb::Status(line) => line.read(environment, tools::status::run),
+        Verb::Changes(line) => changes::read(*line, environment),
+        Verb::Failover(line) => line.read(environment, tools::changes::failover),
+        Verb::Drain(line) => changes::read_drain(*line, environment),
+        Verb::Balance(line) => line.read(environment, tools::changes::balance),
+        Verb::Region(line) => changes::read_region(*line, environment),
+        Verb::Joined(line) => line.read(environment, tools::changes::joined),
+        Verb::RedisCluster(verb) => changes::read_redis_cluster(verb, environment),
+        Verb::Undrain(line) => line.read(environment, tools::changes::undrain),
+        Verb::ForgetProxy(line) => line.read(environment, tools::changes::forget_proxy),
+        Verb::History(line) => line.read(environment, tools::history::run),
+        Verb::Lost(line) => line.read(environment, tools::lost::run),
+        Verb::Config(line) => line.read(environment, tools::redis_config::run),
+        Verb::Plan(line) => line.read(environment, tools::fleet_file::plan),
+        Verb::Apply(line) => changes::read_apply(*line, environment),
+        Verb::Split(line) => line.read(environment, tools::split::run),
+        Verb::Export(line) => import::read_export(*line, environment),
+        Verb::Backup(line) => backup::read_backup(*line, environment),
+        Verb::Restore(line) => backup::read_restore(*line, environment),
+        Verb::Recover(options) => Ok(Invocation::tool(move || tools::backup::recover(&options))),
+        Verb::ResetPassword(line) => reset_password::read(line, &environment),
+        Verb::Fleet(line) => fleet::read(line),
+        Verb::Completions { shell } => Ok(Invocation::Print(manual::completions(shell))),
+        Verb::Man { folder } => Ok(Invocation::tool(move || manual::write(&folder).map(|()| EXIT_OK))),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use cfgserver_node::Founding;
+
+    use super::*;
+
+    fn argv(words: &[&str]) -> Vec<OsString> {
+        std::iter::once("cfgserver")
+            .chain(words.iter().copied())
+            .map(OsString::from)
+            .collect()
+    }
+
+    fn refused(words: &[&str]) -> UsageError {
+        read(argv(words), []).expect_err("should be refused")
+    }
+
+    #[test]
+    fn serve_needs_no_options() {
+        let Ok(Invocation::Serve(config)) = read(argv(&["serve"]), []) else {
+            panic!("refused");
+        };
+        assert_eq!(config.node_id, 1);
+        assert_eq!(config.listen.to_string(), "127.0.0.1:26379");
+        assert_eq!(config.founding, Founding::Alone);
+    }
+
+    #[test]
+    fn an_invalid_command_line_is_a_usage_error() {
+        for words in [
+            &["serve", "--port", "1"][..],
+            &["serve", "--node-id", "0"],
+            &["serve", "--node-id", "one"],
+            &["serve", "--listen", "localhost"],
+            &["serve", "--peers", "1:a"],
+            &["serve", "--strict-sentinel", "maybe"],
+            &["serve", "--read-policy", "stale"],
+            &["serve", "--run-scripts", "never"],
+            &["serve", "--connections-max", "3"],
+            &["serve", "extra"],
+            &["dance"],
+            &["agent"],
+            &["agent", "status", "--jason"],
+            &["agent", "--config", "a", "dance"],
+            &["agent", "--config", "a", "--node-id", "1"],
+            &[],
+        ] {
+            let refusal = refused(words);
+            assert_eq!(refusal.code, EXIT_USAGE, "{words:?}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn help_and_version_go_to_standard_output() {
+        for words in [
+            &["--version"][..],
+            &["--help"],
+            &["serve", "--help"],
+            &["agent", "--help"],
+        ] {
+            let Ok(Invocation::Print(text)) = read(argv(words), []) else {
+                panic!("{words:?} refused");
+            };
+            assert!(text.contains("cfgserver"), "{text}");
+        }
+        let Ok(Invocation::Print(version)) = read(argv(&["--version"]), []) else {
+            panic!("refused");
+        };
+        assert_eq!(version.trim(), concat!("cfgserver ", env!("CARGO_PKG_VERSION")));
+    }
+
+    #[test]
+    fn check_config_prints_the_effective_configuration() {
+        let Ok(Invocation::Check(config)) = read(argv(&["check-config", "--node-id", "7"]), []) else {
+            panic!("refused");
+        };
+        let text = to_toml::to_toml(&config);
+        assert!(text.contains("node-id = 7\n"), "{text}");
+    }
+
+    #[test]
+    fn options_of_the_agent_win_over_the_environment() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "nodes = [\"a:1\"]\nlog-level = \"warn\"\n[hook]\ncommand = [\"x\"]\ngroups = [\"g\"]\n";
+        std::fs::write(file.path(), text).unwrap();
+        let there = file.path().as_os_str().to_owned();
+        let agent = |words: &[&str], variables: Vec<(&str, OsString)>| {
+            let variables = variables.into_iter().map(|(name, value)| (name.into(), value));
+            match read(argv(words), variables) {
+                Ok(Invocation::Agent(None, config)) => Ok(config),
+                Ok(other) => panic!("{other:?}"),
+                Err(refusal) => Err(refusal.to_string()),
+            }
+        };
+        let named = ("CFGSERVER_AGENT_CONFIG", there.clone());
+        let config = agent(&["agent"], vec![named.clone()]).unwrap();
+        assert_eq!(config.log_level, cfgserver_io::telemetry::LogLevel::Warn);
+        let louder = ("CFGSERVER_AGENT_LOG_LEVEL", "debug".into());
+        let config = agent(&["agent"], vec![named.clone(), louder.clone()]).unwrap();
+        assert_eq!(config.log_level, cfgserver_io::telemetry::LogLevel::Debug);
+        let words = ["agent", "--config", there.to_str().unwrap(), "--log-level", "error"];
+        let config = agent(&words, vec![("CFGSERVER_AGENT_CONFIG", "/none".into()), louder]).unwrap();
+        assert_eq!(config.log_level, cfgserver_io::telemetry::LogLevel::Error);
+        let wrong = ("CFGSERVER_AGENT_LOG_FORMAT", "xml".into());
+        let refusal = agent(&["agent"], vec![named, wrong]).unwrap_err();
+        assert_eq!(
+            refusal,
+            "cfgserver: CFGSERVER_AGENT_LOG_FORMAT: 'xml' is not one of text, json"
+        );
+        let refusal = agent(&["agent", "--config", "/none"], vec![]).unwrap_err();
+        assert!(refusal.starts_with("cfgserver: cannot read /none: "), "{refusal}");
+    }
+
+    #[test]
+    fn options_of_the_agent_may_precede_or_follow_its_subcommand() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(
+            file.path(),
+            "nodes = [\"a:1\"]\n[hook]\ncommand = [\"x\"]\ngroups = [\"g\"]\n",
+        )
+        .unwrap();
+        let there = file.path().to_str().unwrap();
+        for words in [
+            &["agent", "status", "--config", there, "--json"][..],
+            &["agent", "--config", there, "status", "--json"],
+        ] {
+            let invocation = read(argv(words), []);
+            let json = matches!(
+                invocation,
+                Ok(Invocation::Agent(Some(AgentVerb::Status { json: true }), _))
+            );
+            assert!(json, "{invocation:?}");
+        }
+        let invocation = read(argv(&["agent", "check", "--config", there]), []);
+        assert!(
+            matches!(invocation, Ok(Invocation::Agent(Some(AgentVerb::Check), _))),
+            "{invocation:?}"
+        );
+    }
+
+    #[test]
+    fn contradicting_options_are_refused_in_one_line() {
+        let refusal = refused(&["check-config", "--peers", "1=127.0.0.1:26379", "--join", "127.0.0.1:5"]);
+        assert_eq!(refusal.code, EXIT_CANNOT_START);
+        assert_eq!(refusal.to_string().lines().count(), 1, "{refusal}");
+    }
+}

@@ -1,0 +1,346 @@
+//! The options that commands share: which nodes to ask, TLS and the login there, and the operator, for the history of the cluster.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::tls::{TlsOptions, pair};
+use cfgserver_io::tls::{AuthClients, Tls, TlsClient, TlsFiles};
+use cfgserver_model::HostPort;
+use clap::{Arg, Args, Command, CommandFactory};
+
+use crate::import::Environment;
+use crate::{CommandLine, Invocation, UsageError, Variables};
+
+pub(super) const NODES: &str = "CFGSERVER_NODES";
+/// The option of most commands that says the same.
+const NODE: &str = "node";
+
+#[derive(Debug, Args)]
+pub(super) struct NodesLine {
+    /// Nodes of the cluster; the first one that answers is asked [env: CFGSERVER_NODES] [default: 127.0.0.1:26379]
+    #[arg(long, value_name = "HOST[:PORT][,...]", value_delimiter = ',', value_parser = HostPort::of_node)]
+    pub(super) node: Vec<HostPort>,
+    /// User name for the nodes [env: CFGSERVER_NODES_USER]
+    #[arg(long, value_name = "NAME", alias = "from-user")]
+    pub(super) node_user: Option<String>,
+    /// File with the password for the nodes [env: CFGSERVER_NODES_PASSWORD_FILE, or the password in CFGSERVER_NODES_PASSWORD]
+    #[arg(long, value_name = "FILE", alias = "from-password-file")]
+    pub(super) node_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) tls: TlsLine,
+}
+
+impl NodesLine {
+    /// The options that were typed, each with its value if it takes one.
+    fn given(&self) -> Vec<(&'static str, Option<String>)> {
+        let nodes: Vec<String> = self.node.iter().map(ToString::to_string).collect();
+        let nodes = (!nodes.is_empty()).then(|| nodes.join(","));
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let tls = &self.tls;
+        let valued = [
+            (NODE, nodes),
+            ("node-user", self.node_user.clone()),
+            ("node-password-file", path(&self.node_password_file)),
+            ("tls-ca-cert-file", path(&tls.tls_ca_cert_file)),
+            ("tls-cert-file", path(&tls.tls_cert_file)),
+            ("tls-key-file", path(&tls.tls_key_file)),
+            ("tls-name", tls.tls_name.clone()),
+        ];
+        let valued = valued.into_iter().filter(|(_, value)| value.is_some());
+        let tls = tls.tls.then_some(("tls", None));
+        valued.chain(tls).collect()
+    }
+}
+
+/// The options of a command that asks the nodes.
+#[derive(Debug, Args)]
+pub(super) struct Asking<T: Args> {
+    #[command(flatten)]
+    pub(super) nodes: NodesLine,
+    #[command(flatten)]
+    pub(super) own: T,
+}
+
+/// The options of a command that changes something.
+#[derive(Debug, Args)]
+pub(super) struct Changing<T: Args> {
+    #[command(flatten)]
+    own: T,
+    #[command(flatten)]
+    operator: OperatorLine,
+    #[command(flatten)]
+    nodes: NodesLine,
+}
+
+impl<T: Args + 'static> Asking<T> {
+    /// Has a tool ask the nodes.
+    pub(super) fn read(
+        self,
+        variables: Variables,
+        tool: fn(&T, &Nodes) -> anyhow::Result<u8>,
+    ) -> Result<Invocation, UsageError> {
+        let (nodes, _) = nodes(self.nodes, variables)?;
+        Ok(ask(nodes, move |nodes| tool(&self.own, nodes)))
+    }
+}
+
+impl<T: Args + 'static> Changing<T> {
+    /// Has a tool send the change.
+    pub(super) fn read(
+        self,
+        variables: Variables,
+        tool: fn(&T, &Operator, &Nodes) -> anyhow::Result<u8>,
+    ) -> Result<Invocation, UsageError> {
+        let operator = operator(self.operator, &variables);
+        let (nodes, _) = nodes(self.nodes, variables)?;
+        Ok(ask(nodes, move |nodes| tool(&self.own, &operator, nodes)))
+    }
+}
+
+/// The nodes to ask with the login there, and whether they were named.
+pub(super) fn nodes(line: NodesLine, variables: Variables) -> Result<(Nodes, bool), UsageError> {
+    let mut environment = Environment::read(NODES, variables)?;
+    let typed_for = typed_for(&line);
+    let (tls, names) = (line.tls.client()?, ("", "node-password-file"));
+    let login = environment.node_login(line.node_user, line.node_password_file, tls, names)?;
+    let (places, named) = places(line.node, environment.take(""))?;
+    let nodes = Nodes {
+        places,
+        typed_for,
+        login,
+    };
+    Ok((nodes, named))
+}
+
+/// Has a tool ask the nodes. Commands in the text of its error ask the same ones.
+pub(super) fn ask(nodes: Nodes, tool: impl FnOnce(&Nodes) -> anyhow::Result<u8> + 'static) -> Invocation {
+    Invocation::tool(move || tool(&nodes).map_err(|fault| anyhow::Error::msg(nodes.typed(&format!("{fault:#}")))))
+}
+
+/// The options of this line that name nodes and the login there, as each command takes them. What the environment says, every
+/// command finds itself.
+fn typed_for(line: &NodesLine) -> BTreeMap<String, String> {
+    fn add(found: &mut BTreeMap<String, String>, of: &Command, path: &str, given: &[(&str, Option<String>)]) {
+        for command in of.get_subcommands() {
+            let name = format!("{path}{}", command.get_name());
+            add(found, command, &format!("{name} "), given);
+            if argument(command, NODE).is_some() {
+                found.insert(name, given.iter().filter_map(|given| typed(command, given)).collect());
+            }
+        }
+    }
+    let mut found = BTreeMap::new();
+    let given = line.given();
+    if !given.is_empty() {
+        add(&mut found, &CommandLine::command(), "", &given);
+    }
+    found
+}
+
+/// An option as this command takes it; `None` if it has none for that.
+fn typed(command: &Command, (option, value): &(&str, Option<String>)) -> Option<String> {
+    let (name, argument) = argument(command, option)?;
+    let value = value.as_deref().map(|value| match argument.get_value_delimiter() {
+        // It asks one node.
+        None if *option == NODE => value.split(',').next().unwrap_or(value),
+        _ => value,
+    });
+    let value = value.map(|value| format!(" {}", in_shell(value))).unwrap_or_default();
+    Some(format!(" --{name}{value}"))
+}
+
+/// The option of a command for the same, and its name there: the import calls the nodes to which it writes otherwise.
+fn argument<'a>(command: &'a Command, option: &str) -> Option<(String, &'a Arg)> {
+    let names = [option.to_owned(), option.replacen(NODE, "to", 1)];
+    names.into_iter().find_map(|name| {
+        let is_it = |argument: &&Arg| {
+            let aliases = argument.get_all_aliases().unwrap_or_default();
+            argument.get_long() == Some(name.as_str()) || aliases.contains(&name.as_str())
+        };
+        let argument = command.get_arguments().find(is_it)?;
+        Some((name, argument))
+    })
+}
+
+/// A word as a shell takes it.
+fn in_shell(word: &str) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:,@%+=".contains(letter);
+    match word.chars().all(is_plain) && !word.is_empty() {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}
+
+fn places(given: Vec<HostPort>, set: Option<String>) -> Result<(Vec<HostPort>, bool), UsageError> {
+    if !given.is_empty() {
+        return Ok((given, true));
+    }
+    let text = set.unwrap_or_default();
+    let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
+    let nodes: Result<Vec<HostPort>, _> = words.map(HostPort::of_node).collect();
+    let nodes = nodes.map_err(|error| UsageError::cannot_start(format!("{NODES}: {error}")))?;
+    if nodes.is_empty() {
+        return Ok((vec![super::import::default_node()], false));
+    }
+    Ok((nodes, true))
+}
+
+#[derive(Debug, Default, Args)]
+pub(super) struct TlsLine {
+    /// Speak TLS with the nodes
+    #[arg(long)]
+    tls: bool,
+    /// Certificates of the CAs that are trusted
+    #[arg(long, value_name = "FILE")]
+    tls_ca_cert_file: Option<PathBuf>,
+    /// Certificate to show to nodes that ask for one
+    #[arg(long, value_name = "FILE")]
+    tls_cert_file: Option<PathBuf>,
+    /// Private key of --tls-cert-file
+    #[arg(long, value_name = "FILE")]
+    tls_key_file: Option<PathBuf>,
+    /// Name that the certificates of the nodes must have [default: any]
+    #[arg(long, value_name = "NAME")]
+    tls_name: Option<String>,
+}
+
+impl TlsLine {
+    /// The files of a program that accepts connections itself. It has them also where it speaks no TLS with the nodes.
+    pub(super) fn own(&mut self) -> Result<Tls, UsageError> {
+        let pair = pair(self.tls_cert_file.clone(), self.tls_key_file.clone());
+        let pair = pair.map_err(UsageError::misused)?;
+        let files = TlsFiles {
+            server: pair,
+            client: None,
+            auth_clients: AuthClients::usual(self.tls_ca_cert_file.as_deref()),
+            ca: self.tls_ca_cert_file.clone(),
+        };
+        if !self.tls {
+            (self.tls_cert_file, self.tls_key_file, self.tls_ca_cert_file) = (None, None, None);
+        }
+        Tls::load(files).map_err(UsageError::cannot_start)
+    }
+
+    pub(super) fn client(self) -> Result<Option<TlsClient>, UsageError> {
+        let with_nodes = self.tls;
+        self.client_if(with_nodes)
+    }
+
+    /// Reads the files for the nodes, and for another server that is spoken to by TLS if `with_other`. Any name may stand in
+    /// its certificate.
+    pub(super) fn clients(self, with_other: bool) -> Result<(Option<TlsClient>, Option<TlsClient>), UsageError> {
+        let with_nodes = self.tls;
+        let client = self.client_if(with_nodes || with_other)?;
+        let other = client.as_ref().filter(|_| with_other).map(TlsClient::with_any_name);
+        Ok((client.filter(|_| with_nodes), other))
+    }
+
+    fn client_if(self, needed: bool) -> Result<Option<TlsClient>, UsageError> {
+        let options = TlsOptions::checked(
+            needed,
+            self.tls_ca_cert_file,
+            self.tls_cert_file,
+            self.tls_key_file,
+            self.tls_name,
+        );
+        let options = options.map_err(UsageError::misused)?;
+        let client = options.map(|options| options.client()).transpose();
+        client.map_err(UsageError::cannot_start)
+    }
+}
+
+/// The longest reason and the longest name that nodes accept, in bytes.
+const REASON_BYTES_MAX: usize = 512;
+const NAME_BYTES_MAX: usize = 128;
+
+/// Options of every command that changes something.
+#[derive(Debug, Args)]
+pub(super) struct OperatorLine {
+    /// Why, for the history
+    #[arg(long, value_name = "TEXT", value_parser = reason)]
+    reason: Option<String>,
+}
+
+fn reason(text: &str) -> Result<String, String> {
+    if text.len() > REASON_BYTES_MAX || text.contains(char::is_control) {
+        return Err(format!("up to {REASON_BYTES_MAX} bytes of text in one line are needed"));
+    }
+    Ok(text.to_owned())
+}
+
+/// The user of this machine, and the machine. Behind `sudo` it is the user who called that.
+pub(super) fn operator(line: OperatorLine, environment: &[(OsString, OsString)]) -> Operator {
+    let variable = |name: &str| {
+        let found = environment.iter().find(|(known, _)| known == name)?;
+        found.1.to_str().filter(|value| !value.is_empty())
+    };
+    let user = ["SUDO_USER", "USER", "LOGNAME"].into_iter().find_map(variable);
+    let user = user.map_or_else(|| format!("uid-{}", rustix::process::getuid().as_raw()), str::to_owned);
+    let machine = rustix::system::uname();
+    let name = format!("{user}@{}", machine.nodename().to_string_lossy());
+    let fits = name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control);
+    Operator {
+        name: if fits { name } else { "unknown".to_owned() },
+        reason: line.reason.unwrap_or_default(),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    #[test]
+    fn the_operator_is_who_called_sudo() {
+        let named = |variables: &[(&str, &str)]| {
+            let environment: Vec<_> = variables
+                .iter()
+                .map(|(name, value)| (OsString::from(name), OsString::from(value)))
+                .collect();
+            let operator = operator(OperatorLine { reason: None }, &environment);
+            operator.name.split('@').next().map(str::to_owned)
+        };
+        assert_eq!(
+            named(&[("USER", "root"), ("SUDO_USER", "admin1")]),
+            Some("admin1".to_owned())
+        );
+        assert_eq!(
+            named(&[("USER", "admin2"), ("SUDO_USER", "")]),
+            Some("admin2".to_owned())
+        );
+        assert!(named(&[]).is_some_and(|name| name.starts_with("uid-")));
+    }
+
+    #[test]
+    fn a_command_to_type_has_the_options_that_were_typed() {
+        let options = |words: &[&str], command: &str| {
+            let line = NodesLine::augment_args(Command::new("test").no_binary_name(true));
+            let line = NodesLine::from_arg_matches(&line.try_get_matches_from(words).unwrap()).unwrap();
+            typed_for(&line).remove(command)
+        };
+        assert_eq!(options(&[], "status"), None, "the shell has them");
+        let of_two = ["--node", "n1,n2:7", "--node-password-file", "my file", "--tls"];
+        assert_eq!(
+            options(&of_two, "region switch").unwrap(),
+            " --node n1:26379,n2:7 --node-password-file 'my file' --tls"
+        );
+        let import = options(&of_two, "import").unwrap();
+        assert!(
+            import.contains("n1:26379") && import.contains("password-file 'my file'"),
+            "{import}"
+        );
+        assert_eq!(options(&of_two, "serve"), None);
+        assert_eq!(options(&["--node", "::1"], "status").unwrap(), " --node '[::1]:26379'");
+    }
+
+    #[test]
+    fn a_reason_is_one_line() {
+        assert!(reason("INC-4711").is_ok());
+        assert!(reason("two\nlines").is_err() && reason(&"x".repeat(REASON_BYTES_MAX + 1)).is_err());
+    }
+}

@@ -1,0 +1,154 @@
+//! Runs the invocation that the command line describes.
+
+use std::ffi::OsString;
+use std::io;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::telemetry::{self, LogFormat, LogLevel};
+use cfgserver_io::{complain, output};
+use cfgserver_keeper::{Keeper, KeeperConfig};
+use cfgserver_node::open_files;
+use tokio::runtime;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tracing::info;
+
+use super::{agent, serve};
+use crate::to_toml::to_toml;
+use crate::tools::fake_fleet;
+use crate::{EXIT_CANNOT_START, EXIT_OK, Invocation};
+
+/// File descriptors for each instance of a simulated fleet: its listener, and two connections from each of three Sentinels.
+const DESCRIPTORS_PER_INSTANCE: usize = 7;
+
+const FLEET_STOP_LIMIT: Duration = Duration::from_secs(5);
+/// Enough for two connections of each group in a large fleet.
+const KEEPER_DESCRIPTORS: usize = 16_000;
+
+/// Runs the program. The first argument is its name.
+pub fn run(
+    argv: impl IntoIterator<Item = OsString>,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> ExitCode {
+    let code = match crate::read(argv, environment) {
+        Ok(Invocation::Print(text)) => print(&text),
+        Ok(Invocation::Check(config)) => {
+            for warning in config.warnings() {
+                complain!("cfgserver: warning: {warning}");
+            }
+            print(&to_toml(&config))
+        }
+        Ok(Invocation::Serve(config)) => serve::serve(&config),
+        Ok(Invocation::Agent(verb, config)) => agent::run(verb.as_ref(), &config),
+        Ok(Invocation::Tool(tool)) => (tool.0)().unwrap_or_else(|fault| cannot_start(&fault)),
+        Err(refusal) => {
+            complain!("{refusal}");
+            refusal.code
+        }
+    };
+    ExitCode::from(checked_output(code))
+}
+
+/// The exit code, unless a part of the output is missing.
+fn checked_output(code: u8) -> u8 {
+    match output::fault() {
+        None => code,
+        Some(error) => {
+            complain!("cfgserver: standard output is incomplete: {error}");
+            EXIT_CANNOT_START
+        }
+    }
+}
+
+/// Runs a simulated fleet until the process is signalled; returns the exit code. Uses one thread, so that the fleet takes at
+/// most one core from what is measured with it.
+pub(super) fn run_fleet(config: &fake_fleet::Config, level: LogLevel) -> u8 {
+    let mut runtime = runtime::Builder::new_current_thread();
+    run_on(&mut runtime, level, LogFormat::Text, async {
+        let mut signals = StopSignals::new()?;
+        let layout = &config.layout;
+        open_files::raise_open_files(layout.instances() * DESCRIPTORS_PER_INSTANCE);
+        let fleet = fake_fleet::start(config, Clock::start())?;
+        info!(
+            target: "cfgserver::app", groups = layout.groups, instances = layout.instances(),
+            first = %layout.address(layout.first_group, 0), "fleet started"
+        );
+        signals.received().await;
+        fleet.shut_down(FLEET_STOP_LIMIT).await;
+        Ok(EXIT_OK)
+    })
+}
+
+/// Runs a keeper until the process is signalled; returns the exit code.
+pub(super) fn run_keeper(config: &KeeperConfig, level: LogLevel, format: LogFormat) -> u8 {
+    let mut runtime = runtime::Builder::new_multi_thread();
+    runtime.worker_threads(2).thread_name("cfgserver-keeper");
+    run_on(&mut runtime, level, format, async {
+        let mut signals = StopSignals::new()?;
+        open_files::raise_open_files(KEEPER_DESCRIPTORS);
+        let keeper = Keeper::start(config.clone(), Clock::start())?;
+        info!(
+            target: "cfgserver::app", listen = %config.listen, dir = %config.dir.display(), version = env!("CARGO_PKG_VERSION"),
+            "keeper started"
+        );
+        let signal = signals.received().await;
+        info!(target: "cfgserver::app", signal, "stopping");
+        keeper.stop().await;
+        Ok(EXIT_OK)
+    })
+}
+
+/// The signals that stop the program.
+pub(super) struct StopSignals {
+    terminate: Signal,
+    interrupt: Signal,
+}
+
+impl StopSignals {
+    /// From now on the signals do not end the process by themselves.
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Waits for a signal; returns its name. May be dropped while it waits, and called again.
+    pub(super) async fn received(&mut self) -> &'static str {
+        tokio::select! {
+            biased;
+            _ = self.terminate.recv() => "SIGTERM",
+            _ = self.interrupt.recv() => "SIGINT",
+        }
+    }
+}
+
+pub(super) fn print(text: &str) -> u8 {
+    output::print(text);
+    EXIT_OK
+}
+
+pub(super) fn cannot_start(fault: &anyhow::Error) -> u8 {
+    complain!("cfgserver: {fault:#}");
+    EXIT_CANNOT_START
+}
+
+/// Starts the log and the runtime, and runs a program on it; returns the exit code.
+pub(super) fn run_on(
+    runtime: &mut runtime::Builder,
+    level: LogLevel,
+    format: LogFormat,
+    program: impl Future<Output = anyhow::Result<u8>>,
+) -> u8 {
+    let ended = telemetry::start(level.as_str(), format)
+        .map_err(anyhow::Error::from)
+        .and_then(|()| {
+            let runtime = runtime.enable_all().build()?;
+            let code = runtime.block_on(program);
+            // Does not wait for blocking calls, which could delay the end without limit.
+            runtime.shutdown_background();
+            code
+        });
+    ended.unwrap_or_else(|fault| cannot_start(&fault))
+}

@@ -1,0 +1,162 @@
+//! Runs `cfgserver serve`: opens the data directory, runs the node until it is stopped or fails, and drains it.
+//!
+//! What does not live here: the services of a node (`node`).
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::{complain, random, service_manager};
+use cfgserver_model::Age;
+use cfgserver_node::open_files::OpenFiles;
+use cfgserver_node::ports::is_missing;
+use cfgserver_node::{Node, NodeParts, Ports, ServeConfig, password_reset};
+use cfgserver_raft::consensus::{Failure, Tuning};
+use cfgserver_raft::storage::{OpenError, RocksStore};
+use tokio::runtime;
+use tracing::{error, info, warn};
+
+use super::run::{StopSignals, run_on};
+use crate::{EXIT_CANNOT_START, EXIT_FATAL, EXIT_OK};
+
+/// Pause between two attempts to open the data directory on a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(500);
+/// Pause between two log lines about the full disk.
+const FULL_DISK_LOG_MS: Age = 60_000;
+/// How often a starting node looks whether it answers lookups.
+const READY_TICK: Duration = Duration::from_millis(20);
+
+/// Runs a node; returns the exit code.
+pub(super) fn serve(config: &ServeConfig) -> u8 {
+    let mut runtime = runtime::Builder::new_multi_thread();
+    runtime.thread_name("cfgserver");
+    let serving = serve_until_stopped(config);
+    run_on(&mut runtime, config.log_level, config.log_format, serving)
+}
+
+async fn serve_until_stopped(config: &ServeConfig) -> anyhow::Result<u8> {
+    for warning in config.warnings() {
+        warn!(target: "cfgserver::app", "{warning}");
+    }
+    let mut open_files = OpenFiles::new(config);
+    let mut signals = StopSignals::new()?;
+    let store = tokio::select! {
+        biased;
+        _ = signals.received() => return Ok(EXIT_OK),
+        store = open_store(config) => store,
+    };
+    let ports = tokio::select! {
+        biased;
+        _ = signals.received() => return Ok(EXIT_OK),
+        ports = Ports::bind(config) => ports,
+    };
+    let node = match start(config, &open_files, store, ports).await {
+        Ok(node) => node,
+        Err(fault) if may_pass(&fault) => {
+            complain!("cfgserver: {fault:#}");
+            return Ok(EXIT_FATAL);
+        }
+        Err(fault) => return Err(fault),
+    };
+    let signal = tokio::select! {
+        biased;
+        signal = signals.received() => signal,
+        () = node.stop_requested() => "SHUTDOWN",
+        never = open_files.follow(&node) => match never {},
+        never = password_reset::follow(&node, &config.data_dir) => match never {},
+        never = report_ready(&node) => match never {},
+        failure = node.failed() => {
+            service_manager::report("STOPPING=1");
+            if failure == Failure::Removed {
+                // Sends the reply to the client that removed this node through the node itself.
+                node.stop().await;
+            }
+            return Ok(report(&failure));
+        }
+    };
+    info!(target: "cfgserver::app", signal, "stopping");
+    service_manager::report("STOPPING=1");
+    node.stop().await;
+    Ok(EXIT_OK)
+}
+
+/// Reports to the service manager when the node answers lookups, so that `systemctl restart` returns then, and nodes can be
+/// restarted one after the other. A node that waits for its cluster to be founded counts as started: the start of the first
+/// host would otherwise wait for the others, and the others for the first one.
+async fn report_ready(node: &Node) -> Infallible {
+    if node.handle().identity().await.cluster.is_none() {
+        service_manager::report("READY=1\nSTATUS=Waiting for the other nodes of a new cluster");
+    }
+    while !node.board().status().answers() {
+        tokio::time::sleep(READY_TICK).await;
+    }
+    service_manager::report("READY=1\nSTATUS=Answering lookups");
+    std::future::pending().await
+}
+
+async fn start(
+    config: &ServeConfig,
+    open_files: &OpenFiles,
+    store: anyhow::Result<RocksStore>,
+    ports: anyhow::Result<Ports>,
+) -> anyhow::Result<Node> {
+    let (store, ports) = (store?, ports?);
+    let incarnation = store.incarnation().to_owned();
+    let parts = NodeParts {
+        config: ServeConfig {
+            limits: open_files.limits(),
+            ..config.clone()
+        },
+        ports,
+        store: Arc::new(store),
+        directory: Some(config.data_dir.clone()),
+        incarnation,
+        tuning: Tuning::default(),
+        over_limit_max: open_files.over_limit_max(),
+        witness: None,
+    };
+    Node::start(parts).await
+}
+
+/// Opens the data directory, and waits while its disk is full. If the node exited instead, a service manager could give up
+/// restarting it before there is free space again.
+async fn open_store(config: &ServeConfig) -> anyhow::Result<RocksStore> {
+    let clock = Clock::start();
+    let mut logged = None;
+    loop {
+        match RocksStore::open(&config.data_dir, &random::hex::<16>()?) {
+            Err(full @ OpenError::Full { .. }) => {
+                if logged.is_none_or(|logged| clock.now().since(logged) >= FULL_DISK_LOG_MS) {
+                    warn!(target: "cfgserver::app", reason = %full, "disk full, waiting for free space");
+                    logged = Some(clock.now());
+                }
+                tokio::time::sleep(FULL_DISK_PAUSE).await;
+            }
+            opened => return Ok(opened?),
+        }
+    }
+}
+
+/// Whether the next start may succeed: the disk became full, or this host did not have an address yet. A service manager then starts
+/// the node again.
+fn may_pass(fault: &anyhow::Error) -> bool {
+    let is_full = |error: &io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    let mut causes = fault.chain().filter_map(|cause| cause.downcast_ref());
+    causes.any(|error| is_full(error) || is_missing(error))
+}
+
+/// Reports why the node ended; returns the exit code. Nothing is drained, because the state of the disk or of Raft is unknown.
+fn report(failure: &Failure) -> u8 {
+    match failure {
+        Failure::Refused(_) | Failure::Removed => {
+            complain!("cfgserver: {failure}");
+            EXIT_CANNOT_START
+        }
+        Failure::Fatal(reason) => {
+            error!(target: "cfgserver::app", %reason, "fatal");
+            EXIT_FATAL
+        }
+    }
+}

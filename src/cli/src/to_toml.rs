@@ -1,0 +1,163 @@
+//! Writes the effective configuration of a node as TOML, which `--config` can read again.
+
+use std::fmt::Write;
+use std::path::PathBuf;
+
+use cfgserver_node::{Founding, Protection, ServeConfig};
+use clap::ValueEnum;
+
+use crate::{Peers, YesNo};
+
+/// The configuration as TOML. It has the paths of files with secrets, but not the secrets.
+pub(super) fn to_toml(config: &ServeConfig) -> String {
+    let yes_no = |yes: bool| keyword(if yes { &YesNo::Yes } else { &YesNo::No });
+    let path = |path: &PathBuf| quoted(&path.to_string_lossy());
+    let (tls, limits) = (&config.tls, &config.limits);
+    let (server, client) = (tls.files.server.as_ref(), tls.files.client.as_ref());
+    let (peers, join) = match &config.founding {
+        Founding::Alone => (None, None),
+        Founding::Peers(peers) => (Some(Peers(peers.clone())), None),
+        Founding::Join(seed) => (None, Some(seed)),
+    };
+    let of_new_cluster = config.protected == Protection::OfNewCluster;
+    let lost_writes = config.lost_writes.as_ref();
+    let listen = if tls.is_required { "tls-listen" } else { "listen" };
+    let lines = [
+        ("node-id", Some(config.node_id.to_string())),
+        (listen, Some(text(config.listen))),
+        ("tls-listen", tls.listen.map(text)),
+        ("tls-cert-file", server.map(|own| path(&own.certificate))),
+        ("tls-key-file", server.map(|own| path(&own.key))),
+        ("tls-client-cert-file", client.map(|own| path(&own.certificate))),
+        ("tls-client-key-file", client.map(|own| path(&own.key))),
+        ("tls-ca-cert-file", tls.files.ca.as_ref().map(path)),
+        ("tls-auth-clients", Some(keyword(&tls.files.auth_clients))),
+        ("tls-peers", Some(yes_no(tls.towards_peers))),
+        ("proxy-listen", config.proxy_listen.map(text)),
+        ("proxy-allow", config.proxy_allow.as_ref().map(text)),
+        ("http-listen", config.http_listen.map(text)),
+        ("data-dir", Some(path(&config.data_dir))),
+        ("lost-writes-dir", lost_writes.map(|folder| path(&folder.path))),
+        (
+            "lost-writes-bytes",
+            lost_writes.map(|folder| folder.bytes_max.to_string()),
+        ),
+        ("peers", peers.map(text)),
+        ("join", join.map(text)),
+        ("advertise", Some(text(&config.advertise))),
+        ("cluster-secret-file", config.cluster_secret_file.as_ref().map(path)),
+        (
+            "previous-cluster-secret-file",
+            config.previous_cluster_secret_file.as_ref().map(path),
+        ),
+        ("log-level", Some(keyword(&config.log_level))),
+        ("log-format", Some(keyword(&config.log_format))),
+        ("strict-sentinel", Some(yes_no(config.strict_sentinel))),
+        (
+            "protected",
+            (!of_new_cluster).then(|| yes_no(config.protected == Protection::On)),
+        ),
+        ("protect-new-cluster", of_new_cluster.then(|| yes_no(true))),
+        ("read-policy", Some(keyword(&config.read_policy))),
+        ("probed-by", Some(text(config.probed_by.as_str()))),
+        ("deny-scripts-reconfig", Some(yes_no(config.deny_scripts_reconfig))),
+        ("run-scripts", Some(keyword(&config.run_scripts))),
+        ("round-trip-ms", Some(limits.round_trip.ms().to_string())),
+        ("connections-max", Some(limits.connections_max.to_string())),
+        ("connections-reserve", Some(limits.connections_reserve.to_string())),
+        (
+            "subscriber-queue-bytes",
+            Some(limits.subscriber_queue_bytes.to_string()),
+        ),
+        ("half-frame-ms", Some(limits.half_frame.as_millis().to_string())),
+        ("forward-ms", Some(limits.forward.as_millis().to_string())),
+        ("probe-floor-ms", Some(limits.probe_floor.as_millis().to_string())),
+        ("info-every-ms", Some(limits.info_every.as_millis().to_string())),
+        ("stall-ms", Some(limits.stall.as_millis().to_string())),
+    ];
+    let set = lines
+        .into_iter()
+        .filter_map(|(name, value)| Some(format!("{name} = {}\n", value?)));
+    set.collect()
+}
+
+/// A value that has a text, in quotes.
+fn text(value: impl ToString) -> String {
+    quoted(&value.to_string())
+}
+
+/// The word for a value on the command line, in quotes.
+fn keyword(value: &impl ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map_or_else(String::new, |word| quoted(word.get_name()))
+}
+
+/// A TOML basic string.
+fn quoted(text: &str) -> String {
+    let mut quoted = String::with_capacity(text.len() + 2);
+    quoted.push('"');
+    for letter in text.chars() {
+        match letter {
+            '"' | '\\' => quoted.extend(['\\', letter]),
+            control if control.is_control() => {
+                let _ = write!(quoted, "\\u{:04X}", u32::from(control));
+            }
+            _ => quoted.push(letter),
+        }
+    }
+    quoted.push('"');
+    quoted
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use std::path::Path;
+
+    use cfgserver_test_support::certificates::Authority;
+    use clap::{Args, Command};
+
+    use super::*;
+    use crate::Layer;
+    use crate::check::config_of;
+
+    fn read(text: &str) -> ServeConfig {
+        config_of(Layer::from_toml(text.as_bytes(), Path::new("shown")).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn the_toml_reads_back_as_the_same_configuration() {
+        for text in [
+            "",
+            "node-id = 2\nlisten = \"[::1]:5\"\npeers = \"2=[::1]:5,3=localhost:7\"\nstrict-sentinel = \"yes\"\nprotected = \"yes\"\nread-policy = \"contact\"",
+            "proxy-listen = \"[::1]:9\"\nproxy-allow = \"10.0.0.0/8, ::1\"\njoin = \"127.0.0.1:9\"\nlog-format = \"json\"\nlog-level = \"trace\"\nstall-ms = 123\nprotect-new-cluster = \"yes\"",
+            "data-dir = \"/a \\\"b\\\" \\\\ \\u0001 c\"\nconnections-max = 999\nround-trip-ms = 300",
+        ] {
+            let config = read(text);
+            assert_eq!(read(&to_toml(&config)), config, "{}", to_toml(&config));
+        }
+    }
+
+    #[test]
+    fn the_toml_has_every_option_but_not_the_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "open sesame").unwrap();
+        let path = file.path().display();
+        let secret = format!("cluster-secret-file = \"{path}\"\nprevious-cluster-secret-file = \"{path}\"\n");
+        let authority = Authority::new();
+        let files = authority.options("node") + &authority.client_options("client");
+        let listen = "listen = \"127.0.0.1:7\"\ntls-listen = \"127.0.0.1:6\"\n";
+        let secured = to_toml(&read(&format!("{files}{listen}")));
+        let founding = to_toml(&read(&format!("{secret}peers = \"1=127.0.0.1:26379\"")));
+        let joining = to_toml(&read(&format!(
+            "{secret}join = \"127.0.0.1:9\"\nproxy-listen = \"127.0.0.1:5\"\nproxy-allow = \"::1\"\nhttp-listen = \"127.0.0.1:4\"\nlost-writes-dir = \"/lost\"\nprotect-new-cluster = \"yes\""
+        )));
+        let shown = founding + &joining + &secured;
+        for option in Layer::augment_args(Command::new("test")).get_arguments() {
+            let name = option.get_long().unwrap();
+            assert!(name == "config" || shown.contains(&format!("{name} = ")), "{name}");
+        }
+        assert!(!shown.contains("sesame"));
+    }
+}

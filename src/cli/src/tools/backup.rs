@@ -1,0 +1,187 @@
+//! `cfgserver backup`, `restore` and `recover`: the state of a cluster as a file, and the way back when nodes are lost.
+//!
+//! What does not live here: the file (`cfgserver_state::backup`), and the data directory that a restored node starts with
+//! (`cfgserver_raft::consensus`).
+
+mod owner;
+mod sealed;
+
+use std::fs::{self, File};
+use std::io::{self, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use cfgserver_client::ask::{DONE, FAILED, block_on};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::terminal::{is_agreed, say};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::secret::Secret;
+use cfgserver_io::{complain, random};
+use cfgserver_model::NodeId;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::text::count;
+use cfgserver_raft::consensus::{self, Survivor};
+use cfgserver_raft::storage::RocksStore;
+use cfgserver_state::backup::Backup;
+use clap::Args;
+use owner::{KeepOwner, is_of_root};
+use rustix::fs::{FileType, Mode, fchmod, fstat};
+
+pub const RECOVER_HELP: &str = "\
+For a cluster that has lost its majority for good. Stop the node that is left, and run this as its user. If several are left,
+take the one with the largest last-applied in CFG NODES.
+
+  cfgserver recover --data-dir /var/lib/cfgserver
+  cfgserver serve ...                                        # with the options that the node had
+  redis-cli -p 26379 CFG NODE ADD 4 10.1.0.12:26379          # new nodes, with new ids and empty data directories
+
+What only the lost nodes knew is gone. Never start them with their old data again.
+
+Exit codes: 0 done, 1 refused or failed, 64 invalid command line.";
+
+#[derive(Debug, Args)]
+pub struct RecoverOptions {
+    /// Data directory of the node that is left; the node must be stopped
+    #[arg(long, value_name = "FOLDER")]
+    data_dir: PathBuf,
+    /// Do it without a question
+    #[arg(long)]
+    yes: bool,
+}
+
+const CALL_LIMIT: Duration = Duration::from_secs(30);
+/// A larger file is no backup: a node sends less.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+const STANDARD_INPUT: &str = "-";
+
+/// Writes a backup to standard output, encrypted with the key if there is one; returns the exit code.
+pub fn back_up(key: Option<&Secret>, nodes: &Nodes) -> anyhow::Result<u8> {
+    let mut out = io::stdout().lock();
+    if out.is_terminal() {
+        bail!("a backup is no text: redirect it into a file (cfgserver backup > cluster.backup)");
+    }
+    // The shell has made the file, perhaps for everyone to read.
+    if fstat(&out).is_ok_and(|facts| FileType::from_raw_mode(facts.st_mode) == FileType::RegularFile) {
+        fchmod(&out, Mode::RUSR | Mode::WUSR).context("cannot close the file to other users")?;
+    }
+    let file = match block_on(nodes.ask_within(CALL_LIMIT, &["CFG", "BACKUP"]))? {
+        Ok(Reply::Bulk(file)) => file,
+        Ok(_) => bail!("the node's reply makes no sense"),
+        Err(refusal) => bail!(refusal),
+    };
+    let backup = Backup::read(&file).context("the backup that the node sent")?;
+    let file = match key {
+        Some(key) => sealed::seal(file.to_vec(), key)?.into(),
+        None => file,
+    };
+    out.write_all(&file)
+        .and_then(|()| out.flush())
+        .context("cannot write the backup")?;
+    complain!("{}", described(&backup));
+    Ok(DONE)
+}
+
+fn described(backup: &Backup) -> String {
+    let (state, (date, time)) = (&backup.state, backup.taken.date_and_time());
+    format!(
+        "Backup of cluster {} from {date} {time} UTC: {}, {}, revision {}.",
+        backup.cluster,
+        count(state.group_count() as u64, "group"),
+        count(state.pool_count() as u64, "pool"),
+        state.revision()
+    )
+}
+
+/// Makes a data directory from a backup, which is a file or `-` for standard input; returns the exit code. `key` is that of an
+/// encrypted file.
+pub fn restore(path: &Path, key: Option<&Secret>, dir: &Path, id: NodeId, by: &Operator) -> anyhow::Result<u8> {
+    let name = path.display();
+    let mut file = read_file(path).with_context(|| format!("cannot read {name}"))?;
+    if sealed::is_sealed(&file) {
+        let Some(key) = key else {
+            bail!("{name} is encrypted: give its key with --key-file");
+        };
+        let opened = sealed::open(&file, key);
+        file = opened.with_context(|| format!("{name} was encrypted with another key, or is damaged"))?;
+    }
+    let backup = Backup::read(&file).with_context(|| format!("{name} cannot be restored"))?;
+    let described = described(&backup);
+    let (incarnation, now) = (random::hex::<16>()?, Clock::start().wall());
+    let node = (id, incarnation.clone());
+    let owner = KeepOwner(dir);
+    RocksStore::create(dir, &incarnation, |store| {
+        consensus::restore(store, backup, node, (now, Some(by.author().into())))
+    })?;
+    drop(owner);
+    let of_root = match is_of_root(dir) {
+        true => format!(
+            "It belongs to root. If the node runs as another user: chown -R USER {}\n",
+            dir.display()
+        ),
+        false => String::new(),
+    };
+    say(&format!(
+        "{described}\n{} has it now. Start the node with --data-dir {0} --node-id {id}; it is a cluster of one, and planned work is \
+         paused.\nNever start a node of the former cluster with its old data again.\n{of_root}",
+        dir.display()
+    ));
+    Ok(DONE)
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = Vec::new();
+    let limit = FILE_BYTES_MAX + 1;
+    if path == Path::new(STANDARD_INPUT) {
+        io::stdin().take(limit).read_to_end(&mut file)?;
+    } else {
+        File::open(path)?.take(limit).read_to_end(&mut file)?;
+    }
+    if file.len() as u64 > FILE_BYTES_MAX {
+        return Err(io::Error::other("it is larger than any backup"));
+    }
+    Ok(file)
+}
+
+/// Lets the last node of a cluster go on alone; returns the exit code.
+pub fn recover(options: &RecoverOptions) -> anyhow::Result<u8> {
+    let dir = &options.data_dir;
+    if !fs::exists(dir.join("CFGSERVER"))? {
+        bail!("{} is no data directory of cfgserver", dir.display());
+    }
+    let _owner = KeepOwner(dir);
+    let store = RocksStore::open(dir, &random::hex::<16>()?)?;
+    let survivor = consensus::survivor(&store).with_context(|| format!("{} cannot go on alone", dir.display()))?;
+    if survivor.lost.is_empty() {
+        say(&format!(
+            "Node {} is a cluster of one already: start it.\n",
+            survivor.node
+        ));
+        return Ok(DONE);
+    }
+    say(&warning(&survivor));
+    if !options.yes && !is_agreed("Go on with this node alone?")? {
+        return Ok(FAILED);
+    }
+    consensus::go_on_alone(&store, Clock::start().wall())?;
+    say(&format!("Start node {} with the options that it had.\n", survivor.node));
+    Ok(DONE)
+}
+
+fn warning(survivor: &Survivor) -> String {
+    let lost: Vec<String> = survivor
+        .lost
+        .iter()
+        .map(|(id, address)| format!("node {id} ({address})"))
+        .collect();
+    format!(
+        "Node {} knows {}, and becomes a cluster of one.\nLost: {}, and every change that only these knew. \
+         Never start them with their old data again: two clusters would promote replicas of the same groups.\n\
+         Kept: {} that may never have been confirmed.\n",
+        survivor.node,
+        count(survivor.groups as u64, "group"),
+        lost.join(", "),
+        count(survivor.unconfirmed, "change")
+    )
+}

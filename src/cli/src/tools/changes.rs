@@ -1,0 +1,28 @@
+//! `cfgserver changes`, `failover`, `drain`, `undrain`, `balance`, `region`, `joined`, `redis-cluster` and `forget-proxy`: planned work.
+//!
+//! What does not live here: what is left to do, and how it reads (`cfgserver_leader::planned_work`).
+
+mod drain;
+mod failover;
+mod joined;
+mod options;
+mod redis_cluster;
+mod region;
+mod run;
+
+pub use drain::{drain, undrain};
+pub use failover::{FAILOVER_HELP, FailoverOptions, failover};
+pub use joined::{JOINED_HELP, JoinedOptions, joined};
+pub(super) use joined::{joined_table, wait_until_joined};
+pub use options::{
+    BALANCE_HELP, BalanceOptions, ChangesWanted, DRAIN_HELP, DrainOptions, DrainedHosts, FORGET_PROXY_HELP,
+    ForgetProxyOptions, MoveOptions, Printing, SwitchOptions, TakeoverOptions, UndrainOptions, time,
+};
+pub(super) use redis_cluster::wait_for_shape;
+pub use redis_cluster::{
+    CloseOptions, PromoteOptions, REDIS_CLUSTER_HELP, RecoverOptions, ReplaceOptions, ReshardOptions, close, promote,
+    recover, replace, reshard,
+};
+pub use region::{balance, go_home, switch, take_over};
+pub(super) use run::{Progress, left};
+pub use run::{forget_proxy, run};

@@ -1,0 +1,185 @@
+//! `cfgserver drain` and `cfgserver undrain`: shows what a drain costs, begins it, and waits until hosts may be rebooted or are
+//! back.
+
+use std::net::IpAddr;
+
+use cfgserver_client::ask::{DONE, FAILED, LEFT};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::terminal::{say, unless_zero};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
+use cfgserver_leader::planned_work::{DrainPhase, DrainPlan, DrainRow, HELD_MS};
+use cfgserver_model::text::{count, count_that, span, until};
+use cfgserver_model::{Age, Timestamp};
+
+use super::run::{ASK_EVERY, carry_out, change, is_confirmed, left_by_now, order, refused};
+use super::{DrainOptions, DrainedHosts, UndrainOptions};
+
+/// With `--partly`, what has not moved after this time stays.
+const PARTLY_MS: Age = 5_000;
+/// How long an undrain waits for an instance that makes no progress: one may load a large snapshot.
+const BACK_MS: Age = 15 * 60_000;
+/// With `--check` alone: says nothing about whether the hosts may be rebooted.
+const CHECKED_MS: Age = 3_600_000;
+
+/// Runs `cfgserver drain`; returns the exit code.
+pub fn drain(of: &DrainedHosts, options: &DrainOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    carry_out(nodes, async {
+        let seconds = of.for_ms.unwrap_or(CHECKED_MS).div_ceil(1_000).to_string();
+        let mut words = vec!["CFG", "DRAIN"];
+        words.extend(of.hosts.iter().map(String::as_str));
+        words.extend(["FOR", &seconds, "REASON", &operator.reason]);
+        let flags = [
+            (options.partly, "PARTLY"),
+            (options.full_copies, "FULL-COPIES"),
+            (options.allow_write_loss, "ALLOW-WRITE-LOSS"),
+        ];
+        words.extend(flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, word)| word));
+        words.extend(options.ignore_proxy.iter().flat_map(|proxy| ["IGNORE-PROXY", proxy]));
+        let plan: DrainPlan = change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        if options.json {
+            say(&format!("{}\n", serde_json::to_string(&plan)?));
+        }
+        if !plan.refused.is_empty() {
+            return Ok(refused(nodes, &plan.refusal().join("\n")));
+        }
+        if !options.json {
+            nodes.say(&format!("{}\n", plan.summary().join("\n")));
+        }
+        if options.check {
+            return Ok(DONE);
+        }
+        if !is_confirmed(options.yes, "drain", "Drain it?")? {
+            return Ok(FAILED);
+        }
+        change::<DrainPlan>(operator, nodes, &words).await?;
+        wait_until_ready(&of.hosts, options, nodes, &plan).await
+    })
+}
+
+/// The drains of these hosts.
+async fn rows(nodes: &Nodes, hosts: &[String]) -> anyhow::Result<Vec<DrainRow>> {
+    let rows = left_by_now(nodes).await?.drains.into_iter();
+    Ok(rows.filter(|row| hosts.contains(&row.host)).collect())
+}
+
+async fn wait_until_ready(
+    given: &[String],
+    options: &DrainOptions,
+    nodes: &Nodes,
+    plan: &DrainPlan,
+) -> anyhow::Result<u8> {
+    let clock = Clock::start();
+    let mut shown = None;
+    let mut pause_ms = 0;
+    loop {
+        let rows = rows(nodes, &plan.hosts).await?;
+        if rows.len() < plan.hosts.len() {
+            complain!("cfgserver: another operator has ended the drain: the host must not be rebooted");
+            return Ok(FAILED);
+        }
+        pause_ms = rows.iter().map(|row| row.longest_pause_ms).fold(pause_ms, Age::max);
+        let left: u64 = rows.iter().map(|row| row.left).sum();
+        let time = time(clock.wall());
+        let moved = format!(
+            "{} of {}",
+            plan.moves.saturating_sub(left),
+            count(plan.moves, "primary")
+        );
+        if left > 0 && left < plan.moves && shown != Some(left) {
+            say(&format!("{time}  {moved} moved\n"));
+            shown = Some(left);
+        }
+        let hosts = plan.hosts.join(", ");
+        if rows.iter().all(|row| row.phase == DrainPhase::Ready) {
+            if plan.moves > 0 {
+                let pause = unless_zero(pause_ms, |ms| format!(", longest pause {}", span(ms)));
+                let follow = |some| format!(", {}", count_that(some, "proxy", ["follows", "follow"]));
+                let proxies = unless_zero(plan.proxies, follow);
+                say(&format!("{time}  {moved} moved{pause}{proxies}\n"));
+            }
+            let end = rows
+                .first()
+                .map(|row| until(row.until_ms, clock.wall()))
+                .unwrap_or_default();
+            say(&format!(
+                "{time}  {hosts} may be rebooted, {end}. The drain ends when its instances are back in sync.\n"
+            ));
+            return Ok(DONE);
+        }
+        let patience_ms = if options.partly { PARTLY_MS } else { HELD_MS };
+        let held: Vec<&DrainRow> = rows.iter().filter(|row| row.waits_ms >= patience_ms).collect();
+        if !held.is_empty() {
+            for why in held.iter().flat_map(|row| &row.waits) {
+                nodes.complain(&format!("cfgserver: held: {why}"));
+            }
+            nodes.complain(&format!(
+                "{hosts} must not be rebooted yet. The drain goes on by itself: cfgserver changes --watch"
+            ));
+            if held.iter().any(|row| row.waits_for_proxy()) {
+                complain!("To go on without a proxy: the same command with --ignore-proxy ADDRESS");
+            }
+            for host in given {
+                nodes.complain(&format!("To end it: cfgserver undrain {host}"));
+            }
+            return Ok(LEFT);
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// `02:14:07`
+fn time(wall: Timestamp) -> String {
+    wall.date_and_time().1
+}
+
+/// The IP addresses of a host, as the nodes know it.
+async fn addresses(nodes: &Nodes, host: &str) -> anyhow::Result<Vec<String>> {
+    if let Ok(ip) = host.parse::<IpAddr>() {
+        return Ok(vec![ip.to_canonical().to_string()]);
+    }
+    let check = ["CFG", "DRAIN", host, "FOR", "1", "CHECK"];
+    let plan: DrainPlan = nodes.document(&check).await?.map_err(anyhow::Error::msg)?;
+    Ok(plan.hosts)
+}
+
+/// Runs `cfgserver undrain`; returns the exit code.
+pub fn undrain(options: &UndrainOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    carry_out(nodes, async {
+        let host = options.host.as_str();
+        let hosts = addresses(nodes, host).await?;
+        let was_drained = options.wait && !rows(nodes, &hosts).await?.is_empty();
+        let forget = options.forget.then_some("FORGET");
+        // A host name may have several addresses, and all of them were drained.
+        for address in &hosts {
+            let words: Vec<&str> = ["CFG", "UNDRAIN", address].into_iter().chain(forget).collect();
+            order(operator, nodes, &words).await?;
+        }
+        if !options.wait {
+            return Ok(DONE);
+        }
+        loop {
+            let rows = rows(nodes, &hosts).await?;
+            let Some(row) = rows.first() else {
+                let what = if was_drained {
+                    "is back, with its primaries"
+                } else {
+                    "was not drained"
+                };
+                say(&format!("{}  {host} {what}\n", time(Clock::start().wall())));
+                return Ok(DONE);
+            };
+            if row.waits_ms >= BACK_MS {
+                for why in &row.waits {
+                    nodes.complain(&format!("cfgserver: held: {why}"));
+                }
+                nodes.complain(&format!(
+                    "To leave the primaries where they are: cfgserver undrain {host} --forget"
+                ));
+                return Ok(LEFT);
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    })
+}

@@ -1,0 +1,269 @@
+//! `cfgserver failover`: gives one group another primary, without losing a write where that is possible.
+
+use anyhow::bail;
+use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState};
+use cfgserver_client::ask::{DONE, FAILED, plain};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::replies::Fields;
+use cfgserver_client::terminal::say;
+use cfgserver_io::clock::Clock;
+use cfgserver_model::Age;
+use cfgserver_model::text::{count, data_size, span};
+use cfgserver_state::sentinel::errors::{ReplyKind, split_code};
+use clap::Args;
+
+use super::run::{ASK_EVERY, Refused, carry_out, is_confirmed, order};
+use crate::tools::status::is_at;
+
+/// Longest wait for the new primary. A coordinated failover gives up before that, and takes back what it did.
+const WAIT_MS: Age = 60_000;
+/// How long a replica may take to connect.
+const CONNECTS_MS: Age = 2_000;
+/// A node that is behind shows the failover later.
+const BEGINS_MS: Age = 2_000;
+
+pub const FAILOVER_HELP: &str = "\
+Gives a group another primary. While the present one is well, no write is lost. Otherwise it says what may be lost, and asks.
+
+  cfgserver failover orders-1 --check
+  cfgserver failover orders-1
+  cfgserver failover orders-1 --to 10.0.0.7:6379
+
+Exit codes: 0 the group has another primary, 1 refused or failed, 64 invalid command line.";
+
+#[derive(Debug, Args)]
+pub struct FailoverOptions {
+    /// The group
+    #[arg(value_name = "GROUP")]
+    group: String,
+    /// The new primary [default: the best replica]
+    #[arg(long, value_name = "HOST:PORT")]
+    to: Option<String>,
+    /// Also take a replica with stale data or none; with --to, any reachable member
+    #[arg(long)]
+    allow_old_data: bool,
+    /// Show what would happen, and do nothing
+    #[arg(long)]
+    check: bool,
+    /// Fail over without a question, also where writes may be lost
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Runs `cfgserver failover`; returns the exit code.
+pub fn failover(options: &FailoverOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    carry_out(nodes, async {
+        let asked = nodes
+            .document::<GroupStatus>(&["CFG", "STATUS", &options.group])
+            .await?;
+        let group = asked.map_err(|refusal| match ReplyKind::of(&refusal) {
+            ReplyKind::NoSuchGroup => Refused(format!("there is no group {}", options.group)),
+            _ => Refused(refusal),
+        })?;
+        let target = options.target(&group)?;
+        if options.check && !options.allow_old_data {
+            check_candidates(&group, target)?;
+        }
+        let words = ["SENTINEL", "FAILOVER", &group.name];
+        let to = target.map_or_else(Vec::new, |row| vec!["TO", row.address.as_str()]);
+        let why = match options.against_coordination(&group) {
+            Some(why) => why,
+            None if options.check => {
+                say(&format!("{}: no write is lost.\n", change(&group, target)));
+                return Ok(DONE);
+            }
+            None => match coordinate(operator, nodes, &[&words[..], &["COORDINATED"], &to].concat()).await? {
+                Some(why) => why,
+                None => return wait(&group, target, nodes).await,
+            },
+        };
+        nodes.say(&format!(
+            "{}: {why}.\n{}\n",
+            change(&group, target),
+            loss(&group, target) + &overwritten(&group, target.filter(|_| options.allow_old_data))
+        ));
+        if options.check {
+            return Ok(DONE);
+        }
+        if !is_confirmed(options.yes, "failover", "Fail over all the same?")? {
+            return Ok(FAILED);
+        }
+        let old: &[&str] = if options.allow_old_data {
+            &["ALLOW-OLD-DATA"]
+        } else {
+            &[]
+        };
+        order(operator, nodes, &[&words[..], old, &to].concat()).await?;
+        wait(&group, target, nodes).await
+    })
+}
+
+impl FailoverOptions {
+    /// The replica that is named.
+    fn target<'a>(&self, group: &'a GroupStatus) -> Result<Option<&'a InstanceRow>, Refused> {
+        let Some(to) = &self.to else { return Ok(None) };
+        match group.instances.iter().find(|row| is_at(row, to)) {
+            // A recorded primary that has become a replica may be promoted again. The nodes check that.
+            Some(row) if row.is_primary && !self.allow_old_data => {
+                Err(Refused(format!("{to} is the primary of {} already", group.name)))
+            }
+            Some(row) => Ok(Some(row)),
+            None => {
+                let replicas = group.instances.iter().filter(|row| !row.is_primary);
+                let replicas: Vec<&str> = replicas.map(|row| row.address.as_str()).collect();
+                let known = match replicas.as_slice() {
+                    [] => "none".to_owned(),
+                    _ => replicas.join(", "),
+                };
+                Err(Refused(format!(
+                    "{to} is no replica of {}, which has {known}",
+                    group.name
+                )))
+            }
+        }
+    }
+
+    /// Why writes may be lost; `None` while the primary can hand over.
+    fn against_coordination(&self, group: &GroupStatus) -> Option<String> {
+        if self.allow_old_data {
+            return Some("a replica that was away lacks what was written since".to_owned());
+        }
+        let Some(primary) = group.instances.iter().find(|row| row.is_primary) else {
+            return Some("the node does not see its primary".to_owned());
+        };
+        if primary.state == InstanceState::Up && group.condition.health != GroupHealth::NoPrimary {
+            return None;
+        }
+        let since = primary.down_ms.map(|ms| format!(" for {}", span(ms)));
+        Some(format!("{} is down{}", primary.address, since.unwrap_or_default()))
+    }
+}
+
+/// Asks for a failover that loses no write. Returns why the primary cannot take part in one.
+async fn coordinate(operator: &Operator, nodes: &Nodes, words: &[&str]) -> anyhow::Result<Option<String>> {
+    let clock = Clock::start();
+    let since = clock.now();
+    loop {
+        let refusal = match order(operator, nodes, words).await {
+            Ok(_) => return Ok(None),
+            Err(error) => error.downcast::<Refused>()?.0,
+        };
+        match ReplyKind::of(&refusal) {
+            ReplyKind::NoGoodPrimary => return Ok(Some(split_code(&refusal).1.to_owned())),
+            // A replica that begins to follow another instance is not connected for a moment.
+            ReplyKind::NoGoodReplica if clock.now().since(since) < CONNECTS_MS => tokio::time::sleep(ASK_EVERY).await,
+            _ => bail!(Refused(refusal)),
+        }
+    }
+}
+
+/// Checks that a replica can take over.
+fn check_candidates(group: &GroupStatus, target: Option<&InstanceRow>) -> Result<(), Refused> {
+    let is_meant = |row: &&InstanceRow| !row.is_primary && target.is_none_or(|target| target.address == row.address);
+    let rows: Vec<&InstanceRow> = group.instances.iter().filter(is_meant).collect();
+    if rows
+        .iter()
+        .any(|row| row.unfit.is_empty() && row.state == InstanceState::Up)
+    {
+        return Ok(());
+    }
+    let why = |row: &&InstanceRow| match row.unfit.as_str() {
+        "" => format!("{} is not up", row.address),
+        unfit => format!("{}: {unfit}", row.address),
+    };
+    let reasons: Vec<String> = rows.iter().map(why).collect();
+    let reasons = if reasons.is_empty() {
+        "it has none".to_owned()
+    } else {
+        reasons.join("; ")
+    };
+    Err(Refused(format!(
+        "no replica of {} can take over: {reasons}",
+        group.name
+    )))
+}
+
+/// The old and the new primary, for messages.
+fn change(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
+    let to = target.map_or("the best replica", |row| row.address.as_str());
+    format!("{} moves from {} to {to}", group.name, group.condition.primary)
+}
+
+/// The writes that may be lost, by the last INFO of the node.
+fn loss(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
+    let replicas = group.instances.iter().filter(|row| !row.is_primary);
+    let behind = match target {
+        Some(row) => row.behind_bytes,
+        None => replicas.filter_map(|row| row.behind_bytes).min(),
+    };
+    match behind {
+        Some(bytes) if bytes > 0 => {
+            format!(
+                "Writes may be lost: the replica lacked {} when both were seen last.",
+                data_size(bytes)
+            )
+        }
+        _ => "What the primary has written last may be lost.".to_owned(),
+    }
+}
+
+/// The objection that an operator overrides, and the keys that are overwritten then.
+fn overwritten(group: &GroupStatus, target: Option<&InstanceRow>) -> String {
+    let Some(target) = target.filter(|row| !row.unfit.is_empty()) else {
+        return String::new();
+    };
+    let keys = |row: &InstanceRow| row.keys.map_or("unknown data".to_owned(), |keys| count(keys, "key"));
+    let others = group.instances.iter().filter(|row| row.address != target.address);
+    let others: Vec<String> = others.map(|row| format!("{} ({})", row.address, keys(row))).collect();
+    format!(
+        "\n{}: {}.\nIts {} will replace the data of {}.",
+        target.address,
+        target.unfit,
+        keys(target),
+        others.join(", ")
+    )
+}
+
+/// Waits until the group has another primary; returns the exit code.
+async fn wait(group: &GroupStatus, target: Option<&InstanceRow>, nodes: &Nodes) -> anyhow::Result<u8> {
+    let clock = Clock::start();
+    let since = clock.now();
+    let mut is_open = false;
+    loop {
+        tokio::time::sleep(ASK_EVERY).await;
+        let passed_ms = clock.now().since(since);
+        // Nodes may change their leader meanwhile.
+        if let Ok(Ok(reply)) = nodes.ask(&["SENTINEL", "MASTER", &group.name]).await {
+            let master = Fields::of(&reply)?;
+            let now = master.address().map(|address| address.to_string()).unwrap_or_default();
+            let is_master = master.get("role-reported").is_some_and(|role| role == "master");
+            if now != group.condition.primary || is_master && target.is_some_and(|row| row.is_primary) {
+                say(&format!(
+                    "{now} is the primary of {}, after {}.\n",
+                    group.name,
+                    span(passed_ms)
+                ));
+                return Ok(DONE);
+            }
+            let goes_on = master
+                .get("flags")
+                .is_some_and(|flags| flags.contains("failover_in_progress"));
+            is_open |= goes_on;
+            if !goes_on && (is_open || passed_ms >= BEGINS_MS) {
+                let why = master.get("last-abort").filter(|why| !why.is_empty());
+                let why = why.map(|why| format!(": {}", plain(why))).unwrap_or_default();
+                nodes.complain(&format!("cfgserver: {now} stays the primary of {}{why}", group.name));
+                return Ok(FAILED);
+            }
+        }
+        if passed_ms >= WAIT_MS {
+            nodes.complain(&format!(
+                "cfgserver: not done after {}: cfgserver status {}",
+                span(WAIT_MS),
+                group.name
+            ));
+            return Ok(FAILED);
+        }
+    }
+}

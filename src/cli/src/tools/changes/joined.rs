@@ -1,0 +1,374 @@
+//! `cfgserver joined`: how far joined pools are, and orders about them.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use cfgserver_client::ask::{DONE, FAILED, LEFT};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::terminal::{say_document, say_plainly};
+use cfgserver_io::clock::Clock;
+use cfgserver_model::text::{count, data_size, span};
+use cfgserver_model::{Age, Instant, Timestamp};
+use cfgserver_relay::{JoinedRow, JoinedStatus};
+use cfgserver_state::keepers::{CheckReport, add_counts};
+use clap::Args;
+
+use super::run::{ASK_EVERY, Refused, carry_out, change, is_confirmed, refused};
+use super::time;
+use crate::tools::fleet_file::Detail;
+use crate::tools::status::{Column, Side, table};
+
+/// A command waits no longer while relays do not run, or make no progress.
+const STOPPED_MS: Age = 20_000;
+/// Keepers report once a second.
+const REPORTED: Duration = Duration::from_millis(2_500);
+
+pub const JOINED_HELP: &str = "\
+Joined pools have the same data in two regions, and clients write in both. The fleet file joins them.
+They are a preview: do not use them for caches, rate limits or presence. See docs/joined-pools.md.
+
+  cfgserver joined                          # how far behind each is
+  cfgserver joined carts                    # with the last conflicts, and the keys that are not settled
+  cfgserver joined carts-bj --check         # before it is joined: counts the commands that do not fit
+  cfgserver joined carts --compare          # compares all keys now
+  cfgserver region switch nj --pool carts   # nj decides from now on
+
+Exit codes: 0 both regions are level, or --big has copied its keys, 2 something is left to do, 1 refused or failed,
+64 invalid command line.";
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("order").args(["check", "compare", "big", "fill"]).requires("name"))]
+pub struct JoinedOptions {
+    /// The name of the [joined] section; with --check also a pool [default: all]
+    #[arg(value_name = "NAME")]
+    name: Option<String>,
+    /// Read the writes of a minute, and count those that do not fit joined pools
+    #[arg(long)]
+    check: bool,
+    /// With --check: read for this time, such as 10s or 5m
+    #[arg(long = "for", value_name = "TIME", value_parser = time, requires = "check")]
+    for_ms: Option<Age>,
+    /// Compare all keys now, and copy those that differ
+    #[arg(long)]
+    compare: bool,
+    /// Copy the big keys that are not settled; each blocks both primaries while it is copied
+    #[arg(long)]
+    big: bool,
+    /// Replace the keys of this pool in the servers where no region is known to have all data
+    #[arg(long, value_name = "POOL")]
+    fill: Option<String>,
+    /// With --big and --fill: go on without a question
+    #[arg(long)]
+    yes: bool,
+    /// Print it as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `cfgserver joined`; returns the exit code.
+pub fn joined(options: &JoinedOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    carry_out(nodes, async {
+        let name = options.name.as_deref();
+        if let Some(name) = name.filter(|_| options.check) {
+            return check(options, name, operator, nodes).await;
+        }
+        let mut status = ask(nodes, name).await?;
+        let (mut has_new_defects, mut is_copied) = (false, false);
+        if let (Some(name), Some(before)) = (name, status.joined.first().cloned()) {
+            let order = async |words: &[&str]| {
+                let status: JoinedStatus = change(operator, nodes, &[&["CFG", "JOINED", name], words].concat()).await?;
+                anyhow::Ok(status.joined.first().map_or(0, |row| row.compare_order))
+            };
+            if options.compare {
+                let number = order(&["COMPARE"]).await?;
+                let is_compared = |row: &JoinedRow| row.compare_order == 0 || row.report.compared_order >= number;
+                status = wait(nodes, name, |row| is_compared(row) && row.stopped() == 0).await?;
+                has_new_defects = status
+                    .joined
+                    .iter()
+                    .any(|row| row.report.defects > before.report.defects || !is_compared(row));
+            } else if options.big && before.report.held > 0 {
+                say_plainly(&if options.json { String::new() } else { details(&before) });
+                if !is_confirmed(options.yes, "--big", "Copy them?")? {
+                    return Ok(FAILED);
+                }
+                order(&["BIG"]).await?;
+                (status, is_copied) = wait_for_big_keys(nodes, name).await?;
+            } else if let Some(pool) = &options.fill {
+                if before.report.undecided.is_empty() {
+                    return Ok(refused(nodes, &format!("no server of {name} waits for a decision")));
+                }
+                let question = format!(
+                    "Replace the keys of {pool} in {}?",
+                    count(before.report.undecided.len() as u64, "server")
+                );
+                if !is_confirmed(options.yes, "--fill", &question)? {
+                    return Ok(FAILED);
+                }
+                order(&["FILL", pool]).await?;
+                let (clock, mut unsettled) = (Clock::start(), Backlog::default());
+                status = wait(nodes, name, |row| is_fill_over(row, &mut unsettled, clock.now())).await?;
+            }
+        }
+        let now = Clock::start().wall();
+        say_document(options.json, &status.joined, || {
+            nodes.typed(&show(&status.joined, name.is_some(), now))
+        })?;
+        Ok(
+            if is_copied || status.joined.iter().all(JoinedRow::is_level) && !has_new_defects {
+                DONE
+            } else {
+                LEFT
+            },
+        )
+    })
+}
+
+async fn ask(nodes: &Nodes, name: Option<&str>) -> anyhow::Result<JoinedStatus> {
+    let words = Vec::from_iter(["CFG", "JOINED"].into_iter().chain(name));
+    Ok(nodes.document(&words).await?.map_err(Refused)?)
+}
+
+fn is_filled(row: &JoinedRow) -> bool {
+    row.report.running >= row.pairs && row.report.filling == 0
+}
+
+/// The lowest number of pending keys so far, and when it was first reported.
+#[derive(Default)]
+struct Backlog(Option<(u64, Instant)>);
+
+impl Backlog {
+    /// Records the current number of keys; returns whether it has stopped falling.
+    fn has_stalled(&mut self, keys: u64, now: Instant) -> bool {
+        let lowest = self.0.filter(|(lowest, _)| *lowest <= keys);
+        let (_, since) = *self.0.insert(lowest.unwrap_or((keys, now)));
+        now.since(since) > STOPPED_MS
+    }
+}
+
+/// Whether `--fill` has nothing left to wait for. The last copies of an initial sync are confirmed after its end. Held keys
+/// need an operator, and clients that write in both regions can keep other keys unsettled indefinitely.
+fn is_fill_over(row: &JoinedRow, unsettled: &mut Backlog, now: Instant) -> bool {
+    let pending = row.report.unsettled.saturating_sub(row.report.held);
+    is_filled(row) && (pending == 0 || unsettled.has_stalled(pending, now))
+}
+
+/// Waits while big keys become fewer; returns whether all are copied. Other keys may never be settled while clients write.
+async fn wait_for_big_keys(nodes: &Nodes, name: &str) -> anyhow::Result<(JoinedStatus, bool)> {
+    let clock = Clock::start();
+    let (mut held, mut held_at, mut is_copied) = (Backlog::default(), clock.now(), false);
+    let is_over = |row: &JoinedRow| {
+        let (now, report) = (clock.now(), &row.report);
+        if report.held > 0 || !row.is_running() {
+            held_at = now;
+        }
+        // A new relay has not found its big keys yet in its first report.
+        is_copied = row.is_level() || Duration::from_millis(now.since(held_at)) > REPORTED;
+        is_copied || held.has_stalled(report.held, now)
+    };
+    let status = wait(nodes, name, is_over).await?;
+    Ok((status, is_copied))
+}
+
+/// Waits until a condition holds, or relays have not run for a while.
+async fn wait(nodes: &Nodes, name: &str, mut is_over: impl FnMut(&JoinedRow) -> bool) -> anyhow::Result<JoinedStatus> {
+    let clock = Clock::start();
+    let mut ran_at = clock.now();
+    loop {
+        let is_late = clock.now().since(ran_at) > STOPPED_MS;
+        match ask(nodes, Some(name)).await {
+            Ok(status) if is_late || status.joined.iter().all(&mut is_over) => return Ok(status),
+            Ok(status) if status.joined.iter().all(JoinedRow::is_running) => ran_at = clock.now(),
+            Err(error) if is_late => bail!("{error:#}"),
+            // A leader may change meanwhile.
+            Ok(_) | Err(_) => {}
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// Waits for pools that `apply` has joined; returns the exit code.
+pub(crate) async fn wait_until_joined(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
+    let status = wait(nodes, name, is_filled).await?;
+    if !json {
+        say_plainly(&nodes.typed(&show(&status.joined, false, Clock::start().wall())));
+    }
+    Ok(if status.joined.iter().all(is_filled) {
+        DONE
+    } else {
+        LEFT
+    })
+}
+
+/// The table of joined pools; empty without any.
+pub(crate) fn joined_table(rows: &[JoinedRow], now: Timestamp) -> String {
+    let behind = |row: &JoinedRow| match &row.report {
+        _ if row.stopped() > 0 => format!("{} of {} stopped", row.stopped(), row.pairs),
+        report if report.starting > 0 => "starting".to_owned(),
+        report if report.filling > 0 => "filling".to_owned(),
+        report if report.behind_bytes > 0 => format!("{}, {}", span(report.behind_ms), data_size(report.behind_bytes)),
+        report => span(report.behind_ms),
+    };
+    let decides = |row: &JoinedRow| {
+        format!(
+            "{}{}",
+            row.regions[0],
+            if row.report.turned > 0 { " (soon)" } else { "" }
+        )
+    };
+    let compared = |row: &JoinedRow| match (row.report.compared_at, row.report.defects) {
+        (None, 0) => "not yet".to_owned(),
+        (Some(at), 0) => format!("all keys equal, {} ago", span(now.0.saturating_sub(at.0))),
+        (_, defects) => format!("{} differed", count(defects, "key")),
+    };
+    let columns: [Column<'_, JoinedRow>; 7] = [
+        ("JOINED", Side::Left, &|row| row.name.clone()),
+        ("DECIDES", Side::Left, &decides),
+        ("OTHER", Side::Left, &|row| row.regions[1].clone()),
+        ("BEHIND", Side::Left, &behind),
+        ("CONFLICTS TODAY", Side::Right, &|row| {
+            row.report.conflicts_today.to_string()
+        }),
+        ("NOT SETTLED", Side::Right, &|row| row.report.unsettled.to_string()),
+        ("COMPARED", Side::Left, &compared),
+    ];
+    table(&columns, rows, Detail::Full, rows.len(), "", 0)
+}
+
+fn show(rows: &[JoinedRow], has_details: bool, now: Timestamp) -> String {
+    if rows.is_empty() {
+        return "No pools are joined. The fleet file joins them: [joined.NAME] with pools = [\"ONE\", \"OTHER\"].\n"
+            .to_owned();
+    }
+    let mut text = joined_table(rows, now);
+    for row in rows {
+        let (name, undecided) = (&row.name, &row.report.undecided);
+        if row.stopped() > undecided.len() as u64 || !row.report.faults.is_empty() {
+            _ = writeln!(text, "! {name}: {}", row.why_stopped());
+        }
+        if let Some(decision) = row.decision() {
+            _ = writeln!(text, "! {name}: {decision}");
+        }
+        if has_details {
+            text.push_str(&details(row));
+        }
+    }
+    text
+}
+
+fn details(row: &JoinedRow) -> String {
+    let (report, mut text) = (&row.report, String::new());
+    if let Some(why) = &report.no_copies {
+        _ = writeln!(text, "\nNot settled: {why}");
+    }
+    for (title, examples) in [
+        ("Differed", &report.differing),
+        ("Not settled", &report.held_keys),
+        ("Last conflicts", &report.recent),
+    ] {
+        if !examples.is_empty() {
+            _ = writeln!(text, "\n{title}");
+        }
+        for example in examples {
+            _ = writeln!(text, "{}  {}  {}", example.server, example.key, example.text);
+        }
+    }
+    for (title, counts) in [
+        ("Conflicts by command", &report.conflicts),
+        ("Not passed on", &report.unfit),
+    ] {
+        let counts = Vec::from_iter(counts.iter().map(|(name, number)| format!("{name} {number}")));
+        if !counts.is_empty() {
+            _ = writeln!(text, "\n{title}: {}", counts.join(", "));
+        }
+    }
+    let lost: u64 = report.lost.iter().map(|lost| lost.writes).sum();
+    if lost > 0 {
+        _ = writeln!(
+            text,
+            "\n{} lost against the other region: cfgserver lost",
+            count(lost, "write")
+        );
+    }
+    text
+}
+
+async fn check(options: &JoinedOptions, name: &str, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let ms = options.for_ms.unwrap_or(60_000);
+    let time = format!("{}s", ms.div_ceil(1_000));
+    let begun: JoinedStatus = change(operator, nodes, &["CFG", "JOINED", name, "CHECK", &time]).await?;
+    if !options.json {
+        let groups = begun.check.map_or(0, |check| check.groups.len() as u64);
+        say_plainly(&format!(
+            "Reading the writes of {} for {}.\n",
+            count(groups, "group"),
+            span(ms)
+        ));
+    }
+    tokio::time::sleep(Duration::from_millis(ms) + REPORTED).await;
+    let check = ask(nodes, None)
+        .await?
+        .check
+        .context("the result of the check is gone")?;
+    say_document(options.json, &check, || show_check(&check))?;
+    let fits = check
+        .groups
+        .values()
+        .all(|group| group.is_read && group.unfit.is_empty());
+    Ok(if fits { DONE } else { LEFT })
+}
+
+fn show_check(check: &CheckReport) -> String {
+    let (mut unfit, groups) = (BTreeMap::new(), || check.groups.values());
+    groups().for_each(|group| add_counts(&mut unfit, &group.unfit));
+    let (writes, others) = (groups().map(|group| group.writes).sum(), unfit.values().sum::<u64>());
+    let mut text = format!("{} read, of which {others} do not fit.\n", count(writes, "write"));
+    for (what, number) in unfit {
+        _ = writeln!(text, "! {number:>9}  {what}");
+    }
+    let mut unread = check.groups.iter().filter(|(_, group)| !group.is_read);
+    if let Some((first, _)) = unread.next() {
+        let groups = count(1 + unread.count() as u64, "group");
+        _ = writeln!(
+            text,
+            "! {groups} not read, such as {first}: a keeper must run in the region of the primary."
+        );
+    }
+    text + "Redis does not show which writes were locks with a time to live (SET NX PX), or SPOP.\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether `--fill` stops waiting after each report: its time, running initial syncs, unsettled keys and held keys.
+    fn is_over_after<const N: usize>(reports: [(Age, u64, u64, u64); N]) -> [bool; N] {
+        let mut backlog = Backlog::default();
+        reports.map(|(at, filling, unsettled, held)| {
+            let mut row = JoinedRow::default();
+            (row.pairs, row.report.running) = (1, 1);
+            (row.report.filling, row.report.unsettled, row.report.held) = (filling, unsettled, held);
+            is_fill_over(&row, &mut backlog, Instant(at))
+        })
+    }
+
+    #[test]
+    fn a_fill_waits_for_its_last_key_however_long_the_initial_sync_took() {
+        let reports = [(0, 1, 0, 0), (90_000, 1, 1, 0), (91_000, 0, 1, 0), (92_000, 0, 0, 0)];
+        assert_eq!(is_over_after(reports), [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_fill_does_not_wait_for_held_keys() {
+        assert_eq!(is_over_after([(0, 0, 3, 2), (1_000, 0, 2, 2)]), [false, true]);
+    }
+
+    #[test]
+    fn a_fill_waits_only_while_unsettled_keys_become_fewer() {
+        let reports = [(0, 0, 9, 0), (15_000, 0, 5, 0), (30_000, 0, 7, 0), (36_000, 0, 5, 0)];
+        assert_eq!(is_over_after(reports), [false, false, false, true]);
+    }
+}

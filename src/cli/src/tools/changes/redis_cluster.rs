@@ -1,0 +1,295 @@
+//! `cfgserver redis-cluster promote`, `replace`, `takeover`, `close` and `reshard`: shows what happens, asks, and waits until it has.
+
+use std::io::{IsTerminal, stdin};
+use std::time::Duration;
+
+use anyhow::bail;
+use cfgserver_api::status::{ClusterNodeRow, RedisClusterStatus};
+use cfgserver_client::ask::{DONE, FAILED, LEFT};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::terminal::{is_answered, say, say_document};
+use cfgserver_io::clock::Clock;
+use cfgserver_leader::planned_work::PlannedRow;
+use cfgserver_model::{Address, Age, Slots};
+use cfgserver_redis_cluster::ClusterPlan;
+use clap::{Args, ValueEnum};
+
+use super::run::{NeedsOption, Progress, carry_out, change, is_confirmed, left_by_now, refused};
+
+const ASK_EVERY: Duration = Duration::from_millis(100);
+/// Each node of cfgserver asks a Redis Cluster once a second, so one may show the result later than the leader.
+const SHOWN_MS: Age = 3_000;
+
+pub const REDIS_CLUSTER_HELP: &str = "\
+Examples:
+  cfgserver redis-cluster promote 10.2.0.4:7001                      # this replica becomes the primary; no write is lost
+  cfgserver redis-cluster replace 10.2.0.4:7001 --by 10.2.0.9:7001   # a spare takes the place of a node, dead or alive
+  cfgserver redis-cluster takeover carts                             # most primaries are dead
+  cfgserver redis-cluster takeover carts --at 10.4.0.1:7001,...      # all nodes have new addresses
+  cfgserver redis-cluster close carts                                # slots are open
+  cfgserver redis-cluster reshard carts --check                      # what it takes to make the shards even
+
+cfgserver status NAME shows a Redis Cluster; drain and balance move its primaries as those of groups.
+The number of its shards and replicas stands in the fleet file.
+
+Exit codes: 0 done, 2 something is left, 1 refused or failed, 64 invalid command line.";
+
+#[derive(Debug, Default, Args)]
+struct Asking {
+    /// Show what would happen, and do nothing
+    #[arg(long)]
+    check: bool,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// End when the work has begun
+    #[arg(long)]
+    no_wait: bool,
+    /// Print the plan as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct PromoteOptions {
+    /// The replica
+    #[arg(value_name = "HOST:PORT")]
+    replica: Address,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Debug, Args)]
+pub struct ReplaceOptions {
+    /// The node. One that runs is emptied, and becomes a spare
+    #[arg(value_name = "HOST:PORT")]
+    old: Address,
+    /// The empty instance that takes its place [default: the best of the spares]
+    #[arg(long, value_name = "HOST:PORT")]
+    by: Option<Address>,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Debug, Args)]
+pub struct RecoverOptions {
+    /// The Redis Cluster
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Where its nodes are now, if they have new addresses
+    #[arg(long, value_name = "HOST:PORT[,...]", value_delimiter = ',')]
+    at: Vec<Address>,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Debug, Args)]
+pub struct CloseOptions {
+    /// The Redis Cluster
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Of keys that two nodes have, the copies on this one stay; the others are deleted
+    #[arg(long, value_name = "HOST:PORT")]
+    keep: Option<Address>,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum By {
+    Memory,
+    Load,
+}
+
+#[derive(Debug, Args)]
+pub struct ReshardOptions {
+    /// The Redis Cluster
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// What the shards are to have alike. Load is known where the servers have cluster-slot-stats-enabled
+    #[arg(long, value_enum, ignore_case = true, default_value = "memory")]
+    by: By,
+    #[command(flatten)]
+    asking: Asking,
+}
+
+/// Returns the exit code, as the other commands here do.
+pub fn promote(options: &PromoteOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let replica = options.replica.to_string();
+    let is_it = |row: &ClusterNodeRow| row.address == replica && row.is_primary;
+    let work = Work {
+        words: vec!["PROMOTE", &replica],
+        asking: &options.asking,
+        // Nothing is lost, as with `cfgserver failover`.
+        is_wanted: &|| Ok(true),
+        is_done: &|status| status.instances.iter().any(is_it),
+        done: format!("{replica} is the primary"),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+pub fn replace(options: &ReplaceOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let (old, by) = (options.old.to_string(), options.by.map(|by| by.to_string()));
+    let by = by.iter().flat_map(|by| ["BY", by]);
+    let work = Work {
+        words: ["REPLACE", &old].into_iter().chain(by).collect(),
+        asking: &options.asking,
+        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster replace", "Replace it?"),
+        is_done: &|status| status.instances.iter().all(|row| row.address != old),
+        done: format!("{old} is replaced"),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+pub fn recover(options: &RecoverOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let (name, at) = (
+        &options.name,
+        Vec::from_iter(options.at.iter().map(ToString::to_string)),
+    );
+    let at = at.iter().flat_map(|at| ["AT", at]);
+    let is_wanted =
+        || {
+            if !options.asking.yes && !stdin().is_terminal() {
+                bail!(NeedsOption("redis-cluster takeover needs --yes".to_owned()));
+            }
+            Ok(options.asking.yes
+                || is_answered("Type the name of the Redis Cluster to go on: ", |answer| answer == name)?)
+        };
+    let work = Work {
+        words: ["TAKEOVER", name].into_iter().chain(at).collect(),
+        asking: &options.asking,
+        is_wanted: &is_wanted,
+        is_done: &|status| status.redis_cluster.slots_served == u64::from(Slots::COUNT),
+        done: "all slots are served".to_owned(),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+pub fn close(options: &CloseOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let keep = options.keep.map(|keep| keep.to_string());
+    let keep = keep.iter().flat_map(|keep| ["KEEP", keep]);
+    let work = Work {
+        words: ["CLOSE", &options.name].into_iter().chain(keep).collect(),
+        asking: &options.asking,
+        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster close", "Close them?"),
+        is_done: &has_moved_slots,
+        done: "the slots are closed".to_owned(),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+pub fn reshard(options: &ReshardOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    let by = match options.by {
+        By::Memory => "MEMORY",
+        By::Load => "LOAD",
+    };
+    let work = Work {
+        words: vec!["RESHARD", &options.name, "BY", by],
+        asking: &options.asking,
+        is_wanted: &|| is_confirmed(options.asking.yes, "redis-cluster reshard", "Move them?"),
+        is_done: &has_moved_slots,
+        done: "the slots have moved".to_owned(),
+    };
+    carry_out(nodes, work.run(operator, nodes))
+}
+
+fn has_moved_slots(status: &RedisClusterStatus) -> bool {
+    status.redis_cluster.slot_change.is_none() && status.halted.is_empty()
+}
+
+/// Waits until a Redis Cluster has the shards and replicas of the fleet file.
+pub(crate) async fn wait_for_shape(nodes: &Nodes, name: &str, json: bool) -> anyhow::Result<u8> {
+    let work = Work {
+        words: Vec::new(),
+        asking: &Asking {
+            json,
+            ..Asking::default()
+        },
+        is_wanted: &|| Ok(true),
+        is_done: &has_moved_slots,
+        done: format!("redis cluster {name} has its shards and replicas"),
+    };
+    work.wait(nodes, name).await
+}
+
+/// One request, from its plan to its result.
+struct Work<'a> {
+    words: Vec<&'a str>,
+    asking: &'a Asking,
+    is_wanted: &'a dyn Fn() -> anyhow::Result<bool>,
+    /// Whether the result shows: work also ends when it is cancelled, or has become impossible.
+    is_done: &'a dyn Fn(&RedisClusterStatus) -> bool,
+    done: String,
+}
+
+impl Work<'_> {
+    async fn run(&self, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+        let (words, json) = ([&["CFG", "REDIS-CLUSTER"], &self.words[..]].concat(), self.asking.json);
+        let plan: ClusterPlan = change(operator, nodes, &[&words[..], &["CHECK"]].concat()).await?;
+        say_document(json, &plan, || {
+            plan.lines.iter().map(|line| nodes.typed(line) + "\n").collect()
+        })?;
+        if !plan.refused.is_empty() {
+            return Ok(refused(nodes, &plan.refused.join("\n")));
+        }
+        if !plan.changes || self.asking.check {
+            return Ok(if plan.changes { LEFT } else { DONE });
+        }
+        if !(self.is_wanted)()? {
+            return Ok(FAILED);
+        }
+        let ClusterPlan { name, .. } =
+            change(operator, nodes, &[&words[..], &["REASON", &operator.reason]].concat()).await?;
+        if self.asking.no_wait {
+            return Ok(DONE);
+        }
+        self.wait(nodes, &name).await
+    }
+
+    async fn wait(&self, nodes: &Nodes, name: &str) -> anyhow::Result<u8> {
+        let (clock, mut progress) = (Clock::start(), Progress::default());
+        let mut worked_at = clock.now();
+        loop {
+            let mut left = left_by_now(nodes).await?;
+            left.redis_clusters.retain(|row| row.name == name);
+            if let Some(row) = left.redis_clusters.first() {
+                if row.is_held() {
+                    row.waits
+                        .iter()
+                        .for_each(|why| nodes.complain(&format!("cfgserver: held: {why}")));
+                    nodes.complain(&format!(
+                        "It goes on by itself. To end it: cfgserver changes cancel {name}"
+                    ));
+                    return Ok(LEFT);
+                }
+                worked_at = clock.now();
+                if !self.asking.json {
+                    progress.show(&left, &clock, nodes);
+                }
+            } else if let Ok(status) = nodes.document::<RedisClusterStatus>(&["CFG", "STATUS", name]).await? {
+                if (self.is_done)(&status) {
+                    if !self.asking.json {
+                        say(&format!("{}\n", self.done));
+                    }
+                    return Ok(DONE);
+                }
+                // Only work on slots says why it has ended.
+                if (self.is_done)(&RedisClusterStatus {
+                    halted: String::new(),
+                    ..status.clone()
+                }) {
+                    nodes.complain(&format!("cfgserver: {}", status.halted));
+                    return Ok(FAILED);
+                }
+            }
+            if clock.now().since(worked_at) >= SHOWN_MS {
+                nodes.complain(&format!(
+                    "cfgserver: the work has ended without its result: cfgserver status {name}"
+                ));
+                return Ok(LEFT);
+            }
+            tokio::time::sleep(ASK_EVERY).await;
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The replication stream of a simulated instance: nothing but a PING now and then, as in a group to which nobody writes.
+//!
+//! Replicas within the fleet are in sync without a connection. One that is to follow an instance outside, such as a keeper,
+//! connects to it as a real one does.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, GroupConfig, Instant};
+use cfgserver_redis::{Link, StreamLink, Target, request};
+
+use crate::tools::fake_fleet::listener::{FleetServer, Shared};
+use crate::tools::fake_fleet::state::ProcessState;
+
+const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+/// An instance sends PING every ten seconds (`repl-ping-replica-period`): each time a part of them does.
+const PINGS_EVERY: Duration = Duration::from_millis(100);
+const PARTS: usize = 100;
+const REPLY_LIMIT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_secs(1);
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
+
+/// The bytes from one offset to before another. Offsets count from 1 on.
+fn bytes(from: u64, to: u64) -> Bytes {
+    let at = |offset: u64| PING[((offset - 1) % PING.len() as u64) as usize];
+    (from..to).map(at).collect::<Vec<u8>>().into()
+}
+
+/// Handles `PSYNC id offset`. A copy of all data is refused: there is none.
+pub(super) fn synchronise(server: &mut FleetServer, index: usize, client: u64, arguments: &[Bytes]) -> Reply {
+    let data = &server.fleet.instances[index].data;
+    let next = data.offset + 1;
+    let [id, from, ..] = arguments else {
+        return Reply::error("ERR wrong number of arguments for 'psync' command");
+    };
+    let from: Option<u64> = std::str::from_utf8(from).ok().and_then(|from| from.parse().ok());
+    let is_own = [Some(&data.replid), data.replid2.as_ref()]
+        .into_iter()
+        .flatten()
+        .any(|own| own.as_bytes() == id.as_ref());
+    let Some(from) = from.filter(|from| is_own && (1..=next).contains(from)) else {
+        return Reply::error("NOMASTERLINK A simulated instance has no data to copy");
+    };
+    let reply = format!("CONTINUE {}", data.replid);
+    if let Some(client) = server.clients[index].get_mut(&client) {
+        client.is_replica = true;
+    }
+    Reply::Many(vec![Reply::Simple(reply.into()), Reply::Raw(bytes(from, next))])
+}
+
+/// Sends PINGs to those who follow an instance, and has instances follow those outside the fleet, until this is dropped.
+pub(super) async fn run(shared: Shared) {
+    for round in 0_usize.. {
+        tokio::time::sleep(PINGS_EVERY).await;
+        let now = shared.clock.now();
+        let mut server = shared.lock();
+        for index in 0..server.fleet.instances.len() {
+            let Some(primary) = server.fleet.outside(index) else {
+                continue;
+            };
+            if server.followers.insert((index, primary)) {
+                shared
+                    .tasks
+                    .spawn_until_stopped("fleet-replica", follow(shared.clone(), index, primary));
+            }
+        }
+        let groups = server.fleet.instances.len() / server.fleet.layout.members();
+        for group in (round % PARTS..groups).step_by(PARTS) {
+            server.ping_group(group, now);
+        }
+    }
+}
+
+impl FleetServer {
+    /// The primary of a group writes a PING to its stream, if anybody outside the fleet receives that.
+    fn ping_group(&mut self, group: usize, now: Instant) {
+        let members = self.fleet.layout.members();
+        let own = group * members..(group + 1) * members;
+        let has_replicas = |index: usize| self.clients[index].values().any(|client| client.is_replica);
+        if !own.clone().any(has_replicas) {
+            return;
+        }
+        let before: Vec<u64> = own
+            .clone()
+            .map(|index| self.fleet.instances[index].data.offset)
+            .collect();
+        for index in own.clone() {
+            let instance = &mut self.fleet.instances[index];
+            if instance.is_primary() && instance.process == ProcessState::Running {
+                instance.data.offset += PING.len() as u64;
+            }
+        }
+        for (index, before) in own.zip(before) {
+            let next = self.fleet.refreshed(index, now).data.offset + 1;
+            let news = bytes(before + 1, next);
+            if !news.is_empty() {
+                self.clients[index]
+                    .retain(|_, client| !client.is_replica || client.outbox.try_send(news.clone()).is_ok());
+            }
+        }
+    }
+}
+
+/// Has an instance follow one outside the fleet for as long as it is told to.
+async fn follow(shared: Shared, index: usize, primary: Address) {
+    while follows(&shared, index, primary) {
+        // Whatever ends the link, a replica tries again.
+        _ = receive(&shared, index, primary).await;
+        set_link(&shared, index, primary, Some(shared.clock.now()));
+        tokio::time::sleep(RETRY).await;
+    }
+    shared.lock().followers.remove(&(index, primary));
+}
+
+fn follows(shared: &Shared, index: usize, primary: Address) -> bool {
+    shared.lock().fleet.outside(index) == Some(primary)
+}
+
+fn set_link(shared: &Shared, index: usize, primary: Address, unlinked_since: Option<Instant>) {
+    let instance = &mut shared.lock().fleet.instances[index];
+    if instance.primary == Some(primary) {
+        instance.unlinked_since = unlinked_since;
+    }
+}
+
+async fn receive(shared: &Shared, index: usize, primary: Address) -> anyhow::Result<()> {
+    let (own, data) = {
+        let instance = &shared.lock().fleet.instances[index];
+        (instance.address, instance.data.clone())
+    };
+    let mut link = Link::connect(&Target::new(primary, &GroupConfig::default()), REPLY_LIMIT).await?;
+    let (ip, port) = (own.ip.to_string(), own.port.to_string());
+    let requests = [
+        request(["REPLCONF", "listening-port", &port]),
+        request(["REPLCONF", "ip-address", &ip]),
+        request(["REPLCONF", "capa", "eof", "capa", "psync2"]),
+    ];
+    link.call(&requests, REPLY_LIMIT).await?;
+    let mut next = data.offset + 1;
+    let mut stream = tokio::time::timeout(REPLY_LIMIT, StreamLink::begin(link, &data.replid, next)).await??;
+    set_link(shared, index, primary, None);
+    let mut tick = tokio::time::interval(ACKNOWLEDGE_EVERY);
+    while follows(shared, index, primary) {
+        tokio::select! {
+            bytes = stream.next() => {
+                next += bytes?.len() as u64;
+                shared.lock().fleet.instances[index].data.offset = next - 1;
+            }
+            _ = tick.tick() => stream.acknowledge(next).await?,
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::tools::fake_fleet::state::tests::fleet;
+
+    const NOW: Instant = Instant(1_000_000);
+
+    #[test]
+    fn a_replica_gets_what_it_lacks_and_then_pings() {
+        let mut server = FleetServer::new(fleet(1, 1));
+        let (id, mut outbox) = server.add_client(0, "127.0.0.1:1".to_owned(), NOW);
+        let (replid, offset) = (
+            server.fleet.instances[0].data.replid.clone(),
+            server.fleet.instances[0].data.offset,
+        );
+        let ask = |server: &mut FleetServer, from: u64| {
+            let words = [replid.to_string(), from.to_string()].map(Bytes::from);
+            synchronise(server, 0, id, &words)
+        };
+        assert!(matches!(ask(&mut server, offset + 2), Reply::Error(_)), "it is ahead");
+        server.ping_group(0, NOW);
+        assert!(outbox.try_recv().is_err(), "nobody follows");
+        let Reply::Many(parts) = ask(&mut server, offset - 1) else {
+            panic!("refused")
+        };
+        let missed = bytes(offset - 1, offset + 1);
+        assert_eq!(parts[1], Reply::Raw(missed.clone()));
+        server.ping_group(0, NOW);
+        let stream = [missed, outbox.try_recv().unwrap()].concat();
+        assert_eq!(stream.len(), 2 + PING.len());
+        let offsets = [0, 1].map(|index| server.fleet.instances[index].data.offset);
+        assert_eq!(
+            offsets,
+            [offset + PING.len() as u64; 2],
+            "its own replica has it as well"
+        );
+    }
+}

@@ -1,0 +1,33 @@
+//! The file of a fleet: `plan`, `apply`, `export --format toml`, `export --update`, and `import --format toml` from the files of proxies.
+//!
+//! ```text
+//! fleet.toml      --read-->  Fleet --run--> a node --> Plan --show--> text
+//! CFG FLEET       ---------> Fleet --write--> fleet.toml
+//! fleet.toml, CFG FLEET --update--> fleet.toml
+//! nutcracker.yml  --proxies--> Fleet --write--> fleet.toml
+//! ```
+//!
+//! What does not live here: what a plan is (`cfgserver_leader::fleet`). The node makes it, and asks the instances.
+
+mod follow;
+mod import_files;
+mod import_redis_cluster;
+mod options;
+mod proxies;
+mod read;
+mod run;
+mod show;
+mod table;
+mod update;
+mod write;
+
+pub use import_files::import_files;
+pub use import_redis_cluster::import_redis_cluster;
+pub use options::{ApplyOptions, HELP, PlanOptions};
+pub use proxies::{Asked, Imported, Known, ProxyFile, import};
+pub use read::{FileFault, Parsed, SourceFile, options, parse};
+pub(crate) use run::FleetRequests;
+pub use run::{apply, plan, print_fleet};
+pub use show::{Detail, show_changes, show_other_modes, show_plan, show_refusal};
+pub use update::{update, update_files};
+pub use write::to_toml;

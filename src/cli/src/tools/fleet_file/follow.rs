@@ -1,0 +1,204 @@
+//! What an `apply` has begun and waits for: moves of groups, and the roll-out of Redis settings, whose progress it shows.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+
+use cfgserver_client::ask::{DONE, LEFT, Node};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::terminal::say_plainly;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
+use cfgserver_leader::fleet::{FleetPlan, FleetPlanLine, RefusalCode};
+use cfgserver_leader::rollout::SettingsReport;
+use cfgserver_model::text::{count, span};
+use cfgserver_redis::request;
+use cfgserver_state::RolloutStage;
+
+use super::run::{AGAIN_MS, PATIENCE_MS, utc};
+use crate::tools::fleet_file::FleetRequests;
+
+/// Waits until the roll-out is over; returns the exit code. A leader or a node that goes away meanwhile does not end the wait.
+pub(super) async fn follow(node: &mut Node, nodes: &Nodes, json: bool) -> anyhow::Result<u8> {
+    let clock = Clock::start();
+    let (mut last, mut answered) = (String::new(), clock.now());
+    loop {
+        match ask(node).await {
+            Ok(report) => {
+                answered = clock.now();
+                let line = match std::io::stdout().is_terminal() {
+                    true => for_people(&report),
+                    false => event(&report).map(|event| format!("{} {event}", utc(clock.wall()))),
+                };
+                // Without their times, equal events are equal.
+                let key = event(&report).unwrap_or_default();
+                if let Some(line) = line
+                    && key != last
+                    && !json
+                {
+                    say_plainly(&format!("{line}\n"));
+                }
+                last = key;
+                match report.rollout.as_ref().map(|rollout| &rollout.stage) {
+                    None | Some(RolloutStage::Done) => return Ok(ended(&report, json)),
+                    Some(RolloutStage::Stopped { .. }) => return Ok(LEFT),
+                    Some(_) if report.paused => {
+                        nodes.complain(
+                            "cfgserver: planned work is paused, and the roll-out waits: cfgserver changes resume",
+                        );
+                        return Ok(LEFT);
+                    }
+                    Some(_) => {}
+                }
+            }
+            Err(error) => {
+                let is_late = clock.now().since(answered) >= PATIENCE_MS;
+                node.replace(nodes, error, is_late).await?;
+            }
+        }
+        clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+    }
+}
+
+async fn ask(node: &mut Node) -> anyhow::Result<SettingsReport> {
+    let report = node.read(request(["CFG", "ROLLOUT"]), "the node's roll-out").await?;
+    report.map_err(|refusal| anyhow::anyhow!(refusal))
+}
+
+/// A line for logs; `None` for a step that takes no time.
+fn event(report: &SettingsReport) -> Option<String> {
+    let rollout = report.rollout.as_ref()?;
+    match &rollout.stage {
+        RolloutStage::Begun => None,
+        RolloutStage::First(first) => Some(format!("first group={}", first.group)),
+        RolloutStage::Soaking { first, .. } => Some(format!(
+            "soaking group={} for-ms={}",
+            first.group, rollout.wanted.soak_ms
+        )),
+        RolloutStage::Rest => Some("rest".to_owned()),
+        RolloutStage::Stopped {
+            group,
+            instance,
+            reason,
+        } => Some(format!("stopped group={group} instance={instance} reason={reason:?}")),
+        RolloutStage::Done => Some(format!(
+            "rolled-out as-wanted={} instances={}",
+            report.as_wanted, report.instances
+        )),
+    }
+}
+
+fn for_people(report: &SettingsReport) -> Option<String> {
+    let done = format!(
+        "{} of {} have their settings",
+        report.as_wanted,
+        count(report.instances, "instance")
+    );
+    Some(match &report.rollout.as_ref()?.stage {
+        RolloutStage::Begun => return None,
+        RolloutStage::First(first) => format!("{} comes first", first.group),
+        RolloutStage::Soaking { first, .. } => {
+            format!(
+                "{} has its settings; the others follow in {}",
+                first.group,
+                span(report.soak_left_ms)
+            )
+        }
+        RolloutStage::Rest => "The others follow".to_owned(),
+        RolloutStage::Stopped {
+            group,
+            instance,
+            reason,
+        } => {
+            format!("STOPPED  {instance} ({group}) {reason}\n{done}. Correct the cause, and apply again.")
+        }
+        RolloutStage::Done => done,
+    })
+}
+
+fn ended(report: &SettingsReport, json: bool) -> u8 {
+    if !json {
+        for left in &report.left_alone {
+            let (reason, first) = (&left.reason, left.examples.first().map_or("", String::as_str));
+            complain!(
+                "cfgserver: {} left alone, such as {first}: {reason}",
+                count(left.instances, "instance")
+            );
+        }
+        if let Some(first) = report.unsaved.first() {
+            let number = count(report.unsaved.len() as u64, "instance");
+            complain!(
+                "cfgserver: {number} would lose settings at a restart, such as {first}: CONFIG REWRITE failed there"
+            );
+        }
+    }
+    if report.settings.is_empty() && report.left_alone.is_empty() {
+        DONE
+    } else {
+        LEFT
+    }
+}
+
+/// The groups that get other instances.
+pub(super) fn moved(plan: &FleetPlan) -> BTreeSet<String> {
+    let moved = plan.changes.iter().filter_map(|change| match change {
+        FleetPlanLine::ChangeInstances { group, .. } | FleetPlanLine::SplitGroup { group, .. } => {
+            Some(group.to_string())
+        }
+        _ => None,
+    });
+    moved.collect()
+}
+
+/// Whether the same moves are planned anew, or cannot be planned any more.
+pub(super) fn is_given_up(plan: &FleetPlan, begun: &BTreeSet<String>) -> bool {
+    let codes = [
+        RefusalCode::CannotSplit,
+        RefusalCode::CannotJoin,
+        RefusalCode::MovesKeys,
+    ];
+    let is_refused = plan.refused.iter().any(|refusal| codes.contains(&refusal.code));
+    !begun.is_empty() && (is_refused || !moved(plan).is_disjoint(begun))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_leader::fleet::FleetRefusal;
+    use cfgserver_model::GroupName;
+    use cfgserver_model::pools::PoolName;
+
+    use super::*;
+
+    #[test]
+    fn a_split_that_is_planned_anew_or_refused_was_given_up() {
+        let split = FleetPlanLine::SplitGroup {
+            pool: PoolName::new("p").unwrap(),
+            group: GroupName::new("new").unwrap(),
+            from: GroupName::new("g").unwrap(),
+            instances: Vec::new(),
+            bytes: 0,
+            keys: String::new(),
+        };
+        let anew = FleetPlan {
+            changes: vec![split],
+            ..FleetPlan::default()
+        };
+        let refused = |code| FleetPlan {
+            refused: vec![FleetRefusal {
+                code,
+                place: Vec::new(),
+                lines: Vec::new(),
+                option: String::new(),
+            }],
+            ..FleetPlan::default()
+        };
+        let begun = moved(&anew);
+        assert_eq!(begun, BTreeSet::from(["new".to_owned()]));
+        assert!(is_given_up(&anew, &begun) && is_given_up(&refused(RefusalCode::CannotSplit), &begun));
+        assert!(!is_given_up(&refused(RefusalCode::Invalid), &begun) && !is_given_up(&FleetPlan::default(), &begun));
+        assert!(
+            !is_given_up(&refused(RefusalCode::CannotSplit), &BTreeSet::new()),
+            "it had begun nothing"
+        );
+    }
+}

@@ -1,0 +1,213 @@
+//! Carries out `import --format toml`: reads the files of proxies and a sentinel.conf, and asks the cluster and the servers in the
+//! files what they are.
+//!
+//! What does not live here: what becomes of the pools (`proxies`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cfgserver_agent::proxy_file::{Server, read_pools};
+use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, Node, block_on};
+use cfgserver_client::login::{Login, Nodes};
+use cfgserver_client::replies::{Fields, list};
+use cfgserver_client::terminal::say;
+use cfgserver_failover::detection::parse_info;
+use cfgserver_io::{complain, net};
+use cfgserver_leader::fleet::{Fleet, FleetGroup};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, HostPort, Setting, text};
+use cfgserver_redis::{Link, LinkError, request};
+use futures_util::future::join_all;
+
+use super::run::content;
+use super::table::{from_text, row};
+use super::{Asked, Known, ProxyFile, import, to_toml};
+use crate::tools::fleet_file::FleetRequests;
+use crate::tools::import::{DirectivePlace, Value, WantedGroups, read_sentinel_conf};
+
+const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
+/// How long a server may take to accept a connection, and then to reply.
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// Servers that are asked at the same time.
+const AT_ONCE: usize = 200;
+
+/// Prints a fleet file with the pools of the proxies; returns the exit code. One of the files may be a sentinel.conf. The nodes
+/// have the groups that the servers are matched with: if they were named, it is a fault if none answers. The servers are asked
+/// with `login` whether they are replicas, and of whom.
+pub fn import_files(files: &[PathBuf], nodes: &Nodes, are_named: bool, login: &Login) -> anyhow::Result<u8> {
+    block_on(async {
+        let (mut proxies, mut known, mut notes) = (Vec::new(), Known::default(), Vec::new());
+        for path in files {
+            let (name, content) = (path.display().to_string(), content(path)?);
+            if is_conf(&content) {
+                let (fleet, missing) = sentinel_groups(path)?;
+                known.sentinel.groups.extend(fleet.groups);
+                notes.extend(missing);
+                continue;
+            }
+            let pools = read_pools(&content).map_err(|error| anyhow::anyhow!("{name}: {error}"))?;
+            proxies.push(ProxyFile { name, pools });
+        }
+        match Node::meet(nodes).await {
+            Ok(mut node) => {
+                known.cluster = node.fleet(&["CFG", "FLEET"]).await?;
+                known.primaries = primaries(&mut node).await.unwrap_or_default();
+            }
+            Err(error) if are_named => return Err(error),
+            Err(error) => notes.push(format!(
+                "no cluster was asked ({error:#}): every server has a new group"
+            )),
+        }
+        known.hosts = resolve(&proxies).await;
+        known.asked = ask_servers(&proxies, &known, login).await;
+        let mut imported = import(&proxies, &known);
+        notes.append(&mut imported.notes);
+        for note in &notes {
+            complain!("cfgserver: {note}");
+        }
+        say("# What is not about routing stays in the proxies' own files: listen, timeout and the like.\n");
+        say(&to_toml(&imported.fleet));
+        let is_empty = imported.fleet.pools.is_empty() && imported.fleet.groups.is_empty();
+        Ok(if is_empty { FAILED } else { DONE })
+    })
+}
+
+/// The primaries of all groups; `None` if the user may not read them.
+async fn primaries(node: &mut Node) -> Option<BTreeSet<Address>> {
+    let groups = node.answer(&["CFG", "GROUPS"], FLEET_LIMIT).await.ok()?.ok()?;
+    let groups = list(&groups, "CFG GROUPS is no list").ok()?;
+    groups.iter().map(|group| Fields::of(group).ok()?.address()).collect()
+}
+
+fn servers(proxies: &[ProxyFile]) -> impl Iterator<Item = &Server> {
+    proxies
+        .iter()
+        .flat_map(|file| &file.pools)
+        .flat_map(|pool| &pool.servers)
+}
+
+async fn resolve(proxies: &[ProxyFile]) -> BTreeMap<String, IpAddr> {
+    let addresses = servers(proxies).flat_map(|server| std::iter::once(&server.address).chain(&server.replicas));
+    let hosts = addresses.filter_map(|address| Some(address.rsplit_once(':')?.0.to_owned()));
+    let mut found = BTreeMap::new();
+    for host in hosts.filter(|host| !host.starts_with('/') && host.parse::<IpAddr>().is_err()) {
+        if found.contains_key(&host) {
+            continue;
+        }
+        if let Ok(ips) = net::resolve(host.clone(), RESOLVE_LIMIT).await
+            && let Some(ip) = ips.iter().find(|ip| ip.is_ipv4()).or(ips.first())
+        {
+            found.insert(host, ip.to_canonical());
+        }
+    }
+    found
+}
+
+/// What the servers in the files reply. Those that accept no connection are missing.
+async fn ask_servers(proxies: &[ProxyFile], known: &Known, login: &Login) -> BTreeMap<Address, Asked> {
+    let all = servers(proxies).flat_map(|server| known.addresses(server).unwrap_or_default());
+    let all: Vec<Address> = all.collect::<BTreeSet<_>>().into_iter().collect();
+    let mut asked = BTreeMap::new();
+    for some in all.chunks(AT_ONCE) {
+        let replies = join_all(some.iter().map(|address| ask(*address, login))).await;
+        let replies = some.iter().copied().zip(replies);
+        asked.extend(replies.filter_map(|(address, reply)| Some((address, reply?))));
+    }
+    asked
+}
+
+async fn ask(address: Address, login: &Login) -> Option<Asked> {
+    let place = HostPort {
+        host: address.ip.to_string(),
+        port: address.port,
+    };
+    let mut link = match Link::dial(&place, login.tls.as_ref(), login.request(), ANSWER_LIMIT).await {
+        Ok(link) => link,
+        // This machine is short of something: that says nothing about the server.
+        Err(LinkError::OwnWant(why)) => return Some(Asked::Refused(why)),
+        Err(_) => return None,
+    };
+    let replies = link.call(&[request(["INFO"])], ANSWER_LIMIT).await;
+    let facts = match replies.as_deref() {
+        Ok([Reply::Bulk(info) | Reply::Verbatim(info)]) => parse_info(info).map_err(|error| error.to_string()),
+        Ok([Reply::Error(text)]) => Err(text.to_string()),
+        Ok(_) => Err("it sends no INFO".to_owned()),
+        Err(error) => Err(error.to_string()),
+    };
+    Some(match facts {
+        Ok(facts) => Asked::Seen(Box::new(facts)),
+        Err(why) => Asked::Refused(why),
+    })
+}
+
+/// Whether this is a sentinel.conf, and not the file of a proxy.
+fn is_conf(content: &[u8]) -> bool {
+    let decoded = text::decode(content);
+    let mut lines = decoded.split(|byte| *byte == b'\n');
+    lines.any(|line| {
+        let line = line.trim_ascii_start().to_ascii_lowercase();
+        line.starts_with(b"sentinel ") || line.starts_with(b"sentinel\t")
+    })
+}
+
+/// The groups, and what is not taken over.
+fn sentinel_groups(path: &Path) -> anyhow::Result<(Fleet, Vec<String>)> {
+    let source = read_sentinel_conf(path)?.skip_refused();
+    let name = path.display();
+    let refused = source.refused.iter();
+    let mut notes: Vec<String> = refused
+        .map(|group| format!("{name}: group {} is left out", group.name))
+        .collect();
+    let mut fleet = Fleet::default();
+    for wanted in source.groups {
+        match group(&wanted, &mut notes) {
+            Some(group) => _ = fleet.groups.insert(wanted.name, group),
+            None => notes.push(format!(
+                "{name}: group {} is left out: its primary has a host name",
+                wanted.name
+            )),
+        }
+    }
+    Ok((fleet, notes))
+}
+
+fn group(wanted: &WantedGroups, notes: &mut Vec<String>) -> Option<FleetGroup> {
+    let places = std::iter::once(&wanted.primary).chain(&wanted.replicas);
+    let addresses = places.filter_map(|place| match place {
+        DirectivePlace::At(address) => Some(*address),
+        DirectivePlace::Named(..) => None,
+    });
+    if matches!(wanted.primary, DirectivePlace::Named(..)) {
+        return None;
+    }
+    let mut settings = vec![Setting::Quorum(wanted.quorum)];
+    for (option, value) in &wanted.settings {
+        let setting = match (row(option), value) {
+            (Some(row), Value::Open(text)) if row.default_value().to_string() == *text => continue,
+            (Some(row), Value::Open(text)) => from_text(row, text).ok(),
+            (_, Value::Names(names)) => {
+                let renamed = names.iter().map(|(command, to)| Setting::RenameCommand {
+                    command: command.clone(),
+                    to: to.clone(),
+                });
+                settings.extend(renamed);
+                continue;
+            }
+            _ => None,
+        };
+        match setting {
+            Some(setting) => settings.push(setting),
+            None => notes.push(format!(
+                "group {}: {option} is not taken over: add it to the file",
+                wanted.name
+            )),
+        }
+    }
+    Some(FleetGroup {
+        instances: addresses.collect(),
+        own: settings.into(),
+        ..FleetGroup::default()
+    })
+}

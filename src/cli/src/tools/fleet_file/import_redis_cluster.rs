@@ -1,0 +1,58 @@
+//! Carries out `import --redis-cluster`: asks one node of a Redis Cluster for the others, and prints its section of the fleet file.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use cfgserver_client::ask::{DONE, block_on};
+use cfgserver_client::login::Login;
+use cfgserver_client::terminal::say;
+use cfgserver_failover::detection::parse_cluster_nodes;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{ClusterView, Failing, HostPort, RedisClusterConfig, RedisClusterName, Setting};
+use cfgserver_redis::Link;
+
+use super::write::redis_cluster_section;
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// Enough seeds that one of them is up.
+const SEEDS: usize = 3;
+
+/// Prints the section; returns the exit code.
+pub fn import_redis_cluster(node: &HostPort, name: &RedisClusterName, login: &Login) -> anyhow::Result<u8> {
+    block_on(async {
+        let view = ask(node, login).await.with_context(|| node.to_string())?;
+        ensure!(view.knows_slots(), "{node} is in no Redis Cluster that has slots");
+        // On different hosts, as far as there are any.
+        let mut hosts: BTreeSet<_> = view.own.address.map(|address| address.ip).into_iter().collect();
+        let others = view.others.values().filter(|line| line.failing == Failing::No);
+        let others: BTreeSet<_> = others.filter_map(|line| line.address).collect();
+        let others = others
+            .iter()
+            .filter(|address| hosts.insert(address.ip))
+            .map(ToString::to_string);
+        let user = (!login.user.is_empty()).then(|| Setting::AuthUser(login.user.clone()));
+        let config = RedisClusterConfig {
+            seeds: std::iter::once(node.to_string()).chain(others).take(SEEDS).collect(),
+            settings: user
+                .into_iter()
+                .chain(login.tls.is_some().then_some(Setting::Tls(true)))
+                .collect(),
+            ..RedisClusterConfig::default()
+        };
+        say(&redis_cluster_section(name, &config));
+        if login.password.is_some() {
+            say("# Add its password: auth-pass = { file = \"FILE\" }\n");
+        }
+        Ok(DONE)
+    })
+}
+
+async fn ask(node: &HostPort, login: &Login) -> anyhow::Result<ClusterView> {
+    let mut link = Link::dial(node, login.tls.as_ref(), login.request(), ANSWER_LIMIT).await?;
+    match link.call(&[request(["CLUSTER", "NODES"])], ANSWER_LIMIT).await?.first() {
+        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => bail!("it asks for a login: --auth-pass-file FILE"),
+        Some(Reply::Error(why)) => bail!("it refuses CLUSTER NODES: {why}"),
+        reply => Ok(parse_cluster_nodes(reply.and_then(Reply::as_text).unwrap_or_default())?),
+    }
+}

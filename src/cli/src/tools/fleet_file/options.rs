@@ -1,0 +1,166 @@
+//! What is asked about the file of a fleet.
+
+use std::path::PathBuf;
+
+use cfgserver_client::login::Nodes;
+use cfgserver_leader::fleet::{ALLOW_REVERT, BESIDE_SENTINELS};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{Address, Age, Revision, parse_time};
+use clap::Args;
+
+pub const HELP: &str = "\
+The file describes the pools that proxies route by, and the groups behind them:
+
+  [pools.sigma]
+  hash = \"fnv1a_64\"
+  distribution = \"ketama\"
+  servers = [
+    { name = \"server001\", instances = [\"10.1.0.1:6401\", \"10.2.0.1:6401\"] },
+    { name = \"server002\", group = \"orders-3\" },
+  ]
+
+All files of a fleet are given together. What was changed since the last apply by others is listed, and left alone.
+
+Exit codes: 0 nothing is left to do, 2 something is left, 1 refused or failed, 64 invalid command line.";
+
+/// The files, and how they are compared with the fleet.
+#[derive(Debug, Default, Args)]
+pub struct PlanOptions {
+    /// All files of the fleet
+    #[arg(value_name = "FILE", required = true)]
+    pub(super) files: Vec<PathBuf>,
+    /// Refuse if something that the plan touches has changed after this revision
+    #[arg(long, value_name = "N")]
+    pub(super) revision: Option<Revision>,
+    /// Only this pool with its groups, this group, or `settings`; may be repeated
+    #[arg(long, value_name = "POOL|GROUP|settings")]
+    pub(super) only: Vec<String>,
+    /// Remove this number of pools and groups, which an earlier file had and the present one has not
+    #[arg(long, value_name = "COUNT")]
+    pub(super) prune: Option<u64>,
+    /// The keys of this pool may be lost: it is a cache; may be repeated
+    #[arg(long, value_name = "POOL", value_parser = |name: &str| PoolName::new(name))]
+    pub(super) allow_key_moves: Vec<PoolName>,
+    /// Apply the file also where something was changed since the last apply
+    #[arg(long)]
+    pub(super) overwrite: bool,
+    /// This instance may lose its data when it joins a group; may be repeated
+    #[arg(long, value_name = "ADDRESS")]
+    pub(super) discard_data: Vec<Address>,
+    /// Keys that a split group has and another server should have stay in both halves
+    #[arg(long)]
+    pub(super) keep_foreign_keys: bool,
+    /// A split waits for this proxy no more: you know that it does not use the pool, or is gone; may be repeated
+    #[arg(long, value_name = "ADDRESS")]
+    pub(super) ignore_proxy: Vec<String>,
+    /// The keys of this pool are replaced when it is joined with another one; may be repeated
+    #[arg(long, value_name = "POOL", value_parser = |name: &str| PoolName::new(name))]
+    pub(super) fill: Vec<PoolName>,
+    /// Apply an earlier file, which another one has replaced since
+    #[arg(long)]
+    pub(super) allow_revert: bool,
+    /// Let the nodes manage groups although Sentinels watch them: both replace primaries then, perhaps by different ones
+    #[arg(long)]
+    pub(super) beside_sentinels: bool,
+    /// Show every change
+    #[arg(long)]
+    pub(super) full: bool,
+    /// Print the plan as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+/// What `apply` has besides.
+#[derive(Debug, Args)]
+pub struct ApplyOptions {
+    /// Apply without a question
+    #[arg(long)]
+    pub(super) yes: bool,
+    /// Do not wait until all instances have joined and left, and have their settings
+    #[arg(long)]
+    pub(super) no_wait: bool,
+    /// How long one group has new Redis settings before the others get them, such as 90s, 10m or 1h [default: 0]
+    #[arg(long, value_name = "TIME", value_parser = time, default_value = "0", hide_default_value = true)]
+    pub(super) soak: Age,
+}
+
+/// Files as they were given.
+pub(super) fn names(files: &[PathBuf]) -> String {
+    let names: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
+    names.join(" ")
+}
+
+fn time(text: &str) -> Result<Age, String> {
+    match text {
+        "0" => Ok(0),
+        text => parse_time(text).ok_or_else(|| "expected a time such as 90s, 10m or 1h".to_owned()),
+    }
+}
+
+impl PlanOptions {
+    /// The files as they were given.
+    pub(super) fn names(&self) -> String {
+        names(&self.files)
+    }
+
+    /// `--only` as it was given.
+    pub(super) fn part(&self) -> String {
+        self.only.iter().map(|part| format!(" --only {part}")).collect()
+    }
+
+    /// All options that decide what `apply` does.
+    pub(super) fn given(&self) -> String {
+        let pools = self.allow_key_moves.iter();
+        let pools = pools.map(|pool| format!(" --allow-key-moves {pool}"));
+        let instances = self.discard_data.iter();
+        let instances = instances.map(|instance| format!(" --discard-data {instance}"));
+        let prune = self.prune.map(|count| format!(" --prune {count}"));
+        let overwrite = self.overwrite.then(|| " --overwrite".to_owned());
+        let insists = [
+            (self.allow_revert, ALLOW_REVERT),
+            (self.beside_sentinels, BESIDE_SENTINELS),
+        ];
+        let insists = insists.into_iter().filter(|(is_given, _)| *is_given);
+        let insists = insists.map(|(_, option)| format!(" {option}"));
+        let keep = self.keep_foreign_keys.then(|| " --keep-foreign-keys".to_owned());
+        let proxies = self.ignore_proxy.iter().map(|proxy| format!(" --ignore-proxy {proxy}"));
+        let rest = pools.chain(instances).chain(prune).chain(overwrite).chain(insists);
+        let filled = self.fill.iter().map(|pool| format!(" --fill {pool}"));
+        let rest: String = rest.chain(keep).chain(proxies).chain(filled).collect();
+        self.part() + &rest
+    }
+
+    /// Adds options to the commands in a text: without them, what is typed would do something else than what is shown.
+    pub(super) fn typed(&self, nodes: &Nodes, text: &str, options: &str) -> String {
+        let command = format!("cfgserver apply {}", self.names());
+        let text = text.replace(&command, &format!("{command}{options}"));
+        nodes.typed(&text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_client::login::Login;
+
+    use super::*;
+
+    #[test]
+    fn a_command_to_type_has_the_options_of_its_plan() {
+        let nodes = Nodes {
+            places: vec!["n1:26379".parse().unwrap()],
+            typed_for: [("apply".to_owned(), " --node n1:26379".to_owned())].into(),
+            login: Login::default(),
+        };
+        let options = PlanOptions {
+            files: vec!["fleet.toml".into()],
+            only: vec!["sessions".to_owned()],
+            prune: Some(2),
+            ..PlanOptions::default()
+        };
+        let typed = options.typed(&nodes, "cfgserver apply fleet.toml --revision 7", &options.given());
+        assert_eq!(
+            typed,
+            "cfgserver apply --node n1:26379 fleet.toml --only sessions --prune 2 --revision 7"
+        );
+    }
+}

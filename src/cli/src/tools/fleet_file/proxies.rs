@@ -1,0 +1,308 @@
+//! `import --format toml`: makes pools from the files of proxies.
+//!
+//! The ring stays as the proxies have it: a server without a name keeps the text by which they place its keys, and no key
+//! moves. Servers are matched with groups by the address of any member, since a primary may have moved.
+
+mod same_name;
+mod servers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_agent::proxy_file::{FilePool, Server};
+use cfgserver_leader::fleet::Fleet;
+use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName, differences};
+use cfgserver_model::ring::{Distribution, HashTag, KeyHash, Rules, moved};
+use cfgserver_model::{Address, GroupName, ValueChange};
+use same_name::sort;
+use servers::Servers;
+pub use servers::{Asked, Known};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProxyFile {
+    /// Its path.
+    pub name: String,
+    pub pools: Vec<FilePool>,
+}
+
+/// The fleet that the files describe, and what people should know about it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Imported {
+    pub fleet: Fleet,
+    /// What differs, is left out, or moves keys by itself.
+    pub notes: Vec<String>,
+}
+
+pub fn import(files: &[ProxyFile], known: &Known) -> Imported {
+    let mut sorted = sort(files, &Servers::new(known));
+    let mut importer = Importer::new(known, std::mem::take(&mut sorted.old));
+    importer.imported.notes.append(&mut sorted.notes);
+    importer.match_servers(files, &sorted.names);
+    let mut versions: BTreeMap<PoolName, Vec<(&str, PoolConfig)>> = BTreeMap::new();
+    for (file_at, file) in files.iter().enumerate() {
+        for (pool_at, pool) in file.pools.iter().enumerate() {
+            let place = format!("{}:{}: pool {}", file.name, pool.line, pool.name);
+            let name = match PoolName::new(&pool.name) {
+                // A pool for reads has no name here.
+                Ok(_) => match sorted.names.get(&(file_at, pool_at)) {
+                    Some(name) => name,
+                    None => continue,
+                },
+                Err(error) => {
+                    importer.imported.notes.push(format!("{place} is left out: {error}"));
+                    continue;
+                }
+            };
+            match importer.pool(name, pool, &place) {
+                Ok(config) => versions.entry(name.clone()).or_default().push((&file.name, config)),
+                Err(reason) => importer.imported.notes.push(format!("{place} is left out: {reason}")),
+            }
+        }
+    }
+    for (name, versions) in versions {
+        let config = importer.agreed(&name, &versions);
+        importer.imported.fleet.pools.insert(name, config);
+    }
+    importer.finish()
+}
+
+/// The first values in which two proxies differ: those of the first one, and of the second.
+fn named(differing: &[ValueChange]) -> String {
+    const NAMED_MAX: usize = 2;
+    let value = |text: &str| {
+        if text.is_empty() {
+            "none".to_owned()
+        } else {
+            text.to_owned()
+        }
+    };
+    let shown = differing.iter().take(NAMED_MAX);
+    let mut shown: Vec<String> = shown
+        .map(|values| format!("{}: {} and {}", values.name, value(&values.from), value(&values.to)))
+        .collect();
+    if differing.len() > NAMED_MAX {
+        shown.push(format!("{} more", differing.len() - NAMED_MAX));
+    }
+    shown.join(", ")
+}
+
+struct Importer<'a> {
+    known: &'a Known,
+    groups: BTreeMap<Address, GroupName>,
+    /// The groups of servers that have one by an address in any of the files.
+    of_servers: BTreeMap<(PoolName, ServerName), GroupName>,
+    /// Former addresses of servers.
+    old: BTreeSet<(PoolName, ServerName, Address)>,
+    imported: Imported,
+}
+
+impl<'a> Importer<'a> {
+    fn new(known: &'a Known, old: BTreeSet<(PoolName, ServerName, Address)>) -> Self {
+        let mut imported = Imported::default();
+        imported.fleet.cluster.clone_from(&known.cluster.cluster);
+        Self {
+            known,
+            groups: known.groups().map(|(address, name)| (address, name.clone())).collect(),
+            of_servers: BTreeMap::new(),
+            old,
+            imported,
+        }
+    }
+
+    /// Finds the groups that exist by the addresses of all files: one of them may have an old address.
+    fn match_servers(&mut self, files: &[ProxyFile], names: &BTreeMap<same_name::Place, PoolName>) {
+        for ((file, pool), name) in names {
+            for server in &files[*file].pools[*pool].servers {
+                let addresses = self.known.addresses(server).unwrap_or_default();
+                let group = addresses.iter().find_map(|address| self.groups.get(address));
+                if let (Some(group), Ok(server)) = (group, ServerName::new(&server.ring_name())) {
+                    self.of_servers.insert((name.clone(), server), group.clone());
+                }
+            }
+        }
+    }
+
+    fn pool(&mut self, name: &PoolName, pool: &FilePool, place: &str) -> Result<PoolConfig, String> {
+        if let Some(fault) = &pool.fault {
+            return Err(fault.to_string());
+        }
+        if pool.servers.is_empty() && pool.groups.is_empty() {
+            return Err("it has no servers".to_owned());
+        }
+        let option = |name: &str| pool.options.get(name).map(String::as_str);
+        if pool.groups.is_empty() && option("redis") != Some("true") {
+            return Err("it is for memcached (redis: true is not set)".to_owned());
+        }
+        let hash = |text| KeyHash::named(text).ok_or_else(|| format!("its hash '{text}' is unknown"));
+        let distribution =
+            |text| Distribution::named(text).ok_or_else(|| format!("its distribution '{text}' is unknown"));
+        let rules = Rules {
+            hash: option("hash").map(hash).transpose()?.unwrap_or_default(),
+            distribution: option("distribution")
+                .map(distribution)
+                .transpose()?
+                .unwrap_or_default(),
+            hash_tag: option("hash_tag")
+                .map(HashTag::new)
+                .transpose()
+                .map_err(|error| error.to_string())?,
+        };
+        let mut servers = Vec::new();
+        for group in &pool.groups {
+            servers.push(self.netease(group)?);
+        }
+        let mut wanted = Vec::new();
+        for server in &pool.servers {
+            wanted.push((server, self.known.addresses(server)?));
+        }
+        let reads = wanted.iter().any(|(server, _)| !server.replicas.is_empty());
+        for (server, addresses) in wanted {
+            servers.push(self.server(name, server, &addresses)?);
+        }
+        self.note_password(name, pool, &servers);
+        let ejects = pool.ejects().map(|remark| format!("{place} {remark}"));
+        self.imported.notes.extend(ejects);
+        let mut config = PoolConfig::new(rules, servers);
+        config.reads.read_replicas = reads;
+        config.check().map_err(|fault| fault.to_string())?;
+        Ok(config)
+    }
+
+    /// The proxy of NetEase places keys by the names of groups.
+    fn netease(&mut self, group: &str) -> Result<PoolServer, String> {
+        let name = GroupName::new(group).map_err(|error| error.to_string())?;
+        let is_known = self.known.cluster.groups.contains_key(&name) || self.known.sentinel.groups.contains_key(&name);
+        if !is_known {
+            return Err(format!(
+                "group {name} is not in the cluster: import its sentinel.conf as well"
+            ));
+        }
+        self.take_over(&name);
+        Ok(PoolServer {
+            name: ServerName::new(group).map_err(|error| error.to_string())?,
+            weight: 1,
+            group: name,
+        })
+    }
+
+    fn server(&mut self, pool: &PoolName, server: &Server, addresses: &[Address]) -> Result<PoolServer, String> {
+        let name = ServerName::new(&server.ring_name()).map_err(|error| error.to_string())?;
+        let place = (pool.clone(), name.clone());
+        let group = addresses.iter().find_map(|address| self.groups.get(address));
+        let group = match group.or_else(|| self.of_servers.get(&place)).cloned() {
+            Some(group) => group,
+            None => {
+                let group = pool.group_of(&name).map_err(|error| error.to_string())?;
+                // The cluster may have it, and the file an old address.
+                if !self.known.cluster.groups.contains_key(&group) {
+                    self.imported.fleet.groups.entry(group.clone()).or_default();
+                }
+                group
+            }
+        };
+        self.take_over(&group);
+        // Of a group that no cluster has, the files of all proxies together know the instances.
+        if let Some(new) = self.imported.fleet.groups.get_mut(&group) {
+            for address in addresses {
+                let is_old = self.old.contains(&(pool.clone(), name.clone(), *address));
+                if !is_old && !new.instances.contains(address) {
+                    new.instances.push(*address);
+                }
+                self.groups.insert(*address, group.clone());
+            }
+        }
+        Ok(PoolServer {
+            name,
+            weight: server
+                .weight
+                .parse()
+                .map_err(|_| format!("a weight is too large: {}", server.weight))?,
+            group,
+        })
+    }
+
+    /// A group of the sentinel.conf that the cluster does not have is new.
+    fn take_over(&mut self, name: &GroupName) {
+        let (known, fleet) = (self.known, &mut self.imported.fleet);
+        if let Some(group) = known
+            .sentinel
+            .groups
+            .get(name)
+            .filter(|_| !known.cluster.groups.contains_key(name))
+        {
+            fleet.groups.entry(name.clone()).or_insert_with(|| group.clone());
+        }
+    }
+
+    /// The ring that most proxies have. Where others differ, keys are lost from view already.
+    fn agreed(&mut self, name: &PoolName, versions: &[(&str, PoolConfig)]) -> PoolConfig {
+        let share = |one: &PoolConfig, other: &PoolConfig| {
+            let same = |first: usize, second: usize| one.servers[first].group == other.servers[second].group;
+            moved(one.ring(), other.ring(), same)
+        };
+        let is_same = |one: &PoolConfig, other: &PoolConfig| {
+            share(one, other).is_none() && one.rules.hash_tag == other.rules.hash_tag
+        };
+        let followers = |config: &PoolConfig| versions.iter().filter(|(_, other)| is_same(config, other)).count();
+        // Of several the first one.
+        let most = versions.iter().rev().max_by_key(|(_, config)| followers(config));
+        let Some((file, config)) = most else {
+            return PoolConfig::default();
+        };
+        for (other, theirs) in versions.iter().filter(|(_, theirs)| !is_same(config, theirs)) {
+            let moved = share(config, theirs);
+            let has_other_tag = config.rules.hash_tag != theirs.rules.hash_tag;
+            let keys = match (moved.is_none(), has_other_tag) {
+                (true, _) => "the keys that have a hash tag".to_owned(),
+                (false, true) => format!("{moved} of the keys, and of others that have a hash tag"),
+                (false, false) => format!("{moved} of the keys"),
+            };
+            self.imported.notes.push(format!(
+                "pool {name}: {other} and {file} disagree about the server of {keys} ({}); the pool is as in {file}",
+                named(&differences(theirs, config))
+            ));
+        }
+        config.clone()
+    }
+
+    /// Names the password that new groups need. The file that is printed has none.
+    fn note_password(&mut self, name: &PoolName, pool: &FilePool, servers: &[PoolServer]) {
+        let is_new = |server: &PoolServer| self.imported.fleet.groups.contains_key(&server.group);
+        let has_password = pool
+            .options
+            .get("redis_auth")
+            .is_some_and(|password| !password.is_empty());
+        let note = format!(
+            "pool {name}: its servers ask for a password (redis_auth), which the fleet file names by a file of its own: write \
+             auth-pass = {{ file = \"FILE\" }} into [pools.{name}]"
+        );
+        if has_password && servers.iter().any(is_new) && !self.imported.notes.contains(&note) {
+            self.imported.notes.push(note);
+        }
+    }
+
+    fn finish(mut self) -> Imported {
+        let fleet = &mut self.imported.fleet;
+        // Groups of pools that were left out after all.
+        let servers = fleet.pools.values().flat_map(|pool| &pool.servers);
+        let used: BTreeSet<GroupName> = servers.map(|server| server.group.clone()).collect();
+        fleet.groups.retain(|name, _| used.contains(name));
+        // Those of a sentinel.conf need no pool: clients may look them up by name.
+        let groups = fleet.groups.values();
+        let known: BTreeSet<Address> = groups.flat_map(|group| group.instances.clone()).collect();
+        for (name, group) in &self.known.sentinel.groups {
+            let in_cluster = |address| {
+                let mut groups = self.known.cluster.groups.values();
+                groups.any(|group| group.instances.contains(address))
+            };
+            let is_known = self.known.cluster.groups.contains_key(name)
+                || group
+                    .instances
+                    .iter()
+                    .any(|address| known.contains(address) || in_cluster(address));
+            if !is_known {
+                fleet.groups.entry(name.clone()).or_insert_with(|| group.clone());
+            }
+        }
+        self.imported
+    }
+}

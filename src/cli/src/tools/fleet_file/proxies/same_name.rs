@@ -1,0 +1,222 @@
+//! Pools that have one name in several files: one pool, or several with data of their own. And pools that are for reads.
+//!
+//! One template often writes the files of two data centres, or of production and staging. A pool that mixed their servers would make
+//! the server of one a replica of the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_agent::proxy_file::FilePool;
+use cfgserver_model::Address;
+use cfgserver_model::pools::{PoolName, ServerName};
+
+use super::ProxyFile;
+use super::servers::{Relation, Servers};
+
+/// A pool of a file: the positions of the file and of the pool.
+pub(super) type Place = (usize, usize);
+
+/// Pools that differ in more files than this keep one name, and are refused where they contradict each other.
+const SAME_NAMES_MAX: usize = 1_000;
+
+/// What becomes of the pools of all files.
+#[derive(Debug, Default)]
+pub(super) struct Sorted {
+    /// The pools that are imported, with the names that they get.
+    pub(super) names: BTreeMap<Place, PoolName>,
+    /// Former addresses of servers, which are not taken over.
+    pub(super) old: BTreeSet<(PoolName, ServerName, Address)>,
+    pub(super) notes: Vec<String>,
+}
+
+/// A pool as one file has it.
+struct Version<'f> {
+    place: Place,
+    file: &'f str,
+    line: usize,
+    servers: BTreeMap<ServerName, Address>,
+    /// All its servers are replicas, and none has replicas for reads beside its primary.
+    has_replicas_only: bool,
+}
+
+/// A pool that several files may have.
+struct Variant<'f> {
+    name: PoolName,
+    /// The first file that has it.
+    file: Option<&'f str>,
+    /// The addresses of each server, and the first file that has each.
+    servers: BTreeMap<ServerName, Vec<(Address, &'f str)>>,
+}
+
+/// Finds out which pools of the files are one.
+pub(super) fn sort(files: &[ProxyFile], known: &Servers<'_>) -> Sorted {
+    let mut sorted = Sorted::default();
+    let mut versions: BTreeMap<PoolName, Vec<Version<'_>>> = BTreeMap::new();
+    for (file_at, file) in files.iter().enumerate() {
+        for (pool_at, pool) in file.pools.iter().enumerate() {
+            // Without a good name the pool is refused later.
+            if let Ok(name) = PoolName::new(&pool.name) {
+                let version = Version::new((file_at, pool_at), &file.name, pool, known);
+                versions.entry(name).or_default().push(version);
+            }
+        }
+    }
+    for (name, versions) in versions {
+        let is_in_cluster = known.has_pool(&name);
+        if !is_in_cluster && versions.iter().all(|version| version.has_replicas_only) {
+            sorted.leave_out_reads(&name, &versions);
+        } else {
+            sorted.sort_versions(&name, versions, known);
+        }
+    }
+    sorted
+}
+
+impl<'f> Version<'f> {
+    fn new(place: Place, file: &'f str, pool: &FilePool, known: &Servers<'_>) -> Self {
+        let address = |server| known.addresses(server).ok()?.first().copied();
+        let servers = pool
+            .servers
+            .iter()
+            .filter_map(|server| Some((ServerName::new(&server.ring_name()).ok()?, address(server)?)));
+        let servers: BTreeMap<ServerName, Address> = servers.collect();
+        let is_complete = !servers.is_empty() && servers.len() == pool.servers.len();
+        let has_reads = pool.servers.iter().any(|server| !server.replicas.is_empty());
+        let are_replicas = servers.values().all(|address| known.has_replica(*address));
+        Self {
+            place,
+            file,
+            line: pool.line,
+            servers,
+            has_replicas_only: is_complete && !has_reads && are_replicas,
+        }
+    }
+}
+
+impl Sorted {
+    fn leave_out_reads(&mut self, name: &PoolName, versions: &[Version<'_>]) {
+        for Version { file, line, .. } in versions {
+            self.notes.push(format!(
+                "{file}:{line}: pool {name} is left out: all its servers are replicas at present, so it is for reads. The agent \
+                 leaves its addresses alone with for-reads = [\"{name}\"] in [pools]. If these are old addresses of primaries, \
+                 correct them and import again"
+            ));
+        }
+    }
+
+    fn sort_versions(&mut self, name: &PoolName, versions: Vec<Version<'_>>, known: &Servers<'_>) {
+        let mut variants = vec![Variant::new(name.clone())];
+        for version in versions {
+            let conflicts: Vec<_> = variants
+                .iter()
+                .map(|variant| variant.conflict(&version, known))
+                .collect();
+            let at = match conflicts.iter().position(Option::is_none) {
+                Some(at) => at,
+                None => {
+                    let new = another_name(name, &version, &variants, known);
+                    let conflict = conflicts.into_iter().flatten().next().unwrap_or_default();
+                    let (file, line) = (version.file, version.line);
+                    let other = variants[0].file.unwrap_or("the cluster");
+                    self.notes.push(format!(
+                        "{file}:{line}: pool {name} is another one than in {other}: {conflict}. Here it is imported as {new}, and \
+                         the agents of its proxies need {name} = \"{new}\" in [pools]. If one of the files is old, import \
+                         without it"
+                    ));
+                    variants.push(Variant::new(new));
+                    variants.len() - 1
+                }
+            };
+            if version.has_replicas_only {
+                self.notes.push(format!(
+                    "{}:{}: all servers of pool {name} are replicas at present, and the agent will replace them by their \
+                     primaries. If the pool is for reads there, its agent needs for-reads = [\"{name}\"] in [pools]",
+                    version.file, version.line
+                ));
+            }
+            self.names.insert(version.place, variants[at].name.clone());
+            self.join(&mut variants[at], version, known);
+        }
+    }
+
+    /// Adds the servers of a file to their pool, and finds the old addresses.
+    fn join<'f>(&mut self, variant: &mut Variant<'f>, version: Version<'f>, known: &Servers<'_>) {
+        variant.file.get_or_insert(version.file);
+        for (server, address) in version.servers {
+            let all = variant.servers.entry(server.clone()).or_default();
+            if all.iter().any(|(other, _)| *other == address) {
+                continue;
+            }
+            let in_cluster = known.of_server(&variant.name, &server, address).iter();
+            let in_cluster = in_cluster.map(|other| (*other, version.file));
+            let mut others = all.iter().copied().chain(in_cluster);
+            let other = others.find(|(other, _)| known.relation(*other, address) == Relation::OldAddress);
+            if let Some((other, file)) = other {
+                // Of two silent ones, the first counts.
+                let (file, old, new) = match known.is_silent(address) {
+                    true => (version.file, address, other),
+                    false => (file, other, address),
+                };
+                self.notes.push(format!(
+                    "{file}: server {server} of pool {} is at {old}, which does not answer: taken for an old address of {new}",
+                    variant.name
+                ));
+                self.old.insert((variant.name.clone(), server, old));
+            }
+            all.push((address, version.file));
+        }
+    }
+}
+
+impl<'f> Variant<'f> {
+    fn new(name: PoolName) -> Self {
+        Self {
+            name,
+            file: None,
+            servers: BTreeMap::new(),
+        }
+    }
+
+    /// Why this is another pool than that of a file, if so.
+    fn conflict(&self, version: &Version<'f>, known: &Servers<'_>) -> Option<String> {
+        version.servers.iter().find_map(|(server, address)| {
+            let in_files = self.servers.get(server).into_iter().flatten();
+            let in_files = in_files.map(|(address, _)| *address);
+            let in_cluster = known.of_server(&self.name, server, *address).iter().copied();
+            let mut conflict = None;
+            for other in in_files.chain(in_cluster) {
+                match known.relation(other, *address) {
+                    Relation::OneGroup => return None,
+                    Relation::OldAddress => {}
+                    Relation::TwoServers(why) => {
+                        conflict = Some(format!(
+                            "server {server} is at {address} here, and at {other} there, and {why}"
+                        ));
+                    }
+                }
+            }
+            conflict
+        })
+    }
+}
+
+/// The name for a pool whose own name another one has: that of the cluster's pool with these servers, or else one after the part of
+/// the path in which the files differ.
+fn another_name(name: &PoolName, version: &Version<'_>, variants: &[Variant<'_>], known: &Servers<'_>) -> PoolName {
+    let is_free = |new: &PoolName| variants.iter().all(|variant| variant.name != *new);
+    if let Some(present) = known.pool_of(&version.servers).filter(|present| is_free(present)) {
+        return present.clone();
+    }
+    let others: Vec<&str> = variants
+        .iter()
+        .filter_map(|variant| variant.file)
+        .flat_map(|file| file.split('/'))
+        .collect();
+    let own = version.file.split('/').find(|part| !others.contains(part));
+    let word = own.and_then(|part| part.split('.').find(|word| !word.is_empty()));
+    let numbers = (2..SAME_NAMES_MAX).map(|number| number.to_string());
+    let words = word.map(str::to_owned).into_iter().chain(numbers);
+    let mut names = words.filter_map(|word| PoolName::new(format!("{name}_{word}")).ok());
+    names
+        .find(|new| is_free(new) && !known.has_pool(new))
+        .unwrap_or_else(|| name.clone())
+}

@@ -1,0 +1,202 @@
+//! What is known of the servers in the files of proxies: which are replicas, and whether two addresses mean one server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_agent::proxy_file::Server;
+use cfgserver_leader::fleet::Fleet;
+use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
+use cfgserver_model::{Address, Facts, GroupName, Role};
+
+/// What is known besides the files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Known {
+    /// Groups of the cluster.
+    pub cluster: Fleet,
+    /// The primaries of these groups; empty if no node was asked.
+    pub primaries: BTreeSet<Address>,
+    /// Groups of a sentinel.conf.
+    pub sentinel: Fleet,
+    /// IP addresses of the host names in the files.
+    pub hosts: BTreeMap<String, IpAddr>,
+    /// What the servers replied. One that is missing here did not reply.
+    pub asked: BTreeMap<Address, Asked>,
+}
+
+/// The reply of a server to `INFO`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Asked {
+    Seen(Box<Facts>),
+    /// It is there, and shows nothing; the reason.
+    Refused(String),
+}
+
+/// What two addresses of servers with one name are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// One group: the same instance, or one that follows the other.
+    OneGroup,
+    /// One of them does not answer: an old address.
+    OldAddress,
+    /// Two servers, each with data of its own; why.
+    TwoServers(String),
+}
+
+impl Known {
+    /// The addresses of a server: the primary first, then the replicas that serve reads.
+    pub(crate) fn addresses(&self, server: &Server) -> Result<Vec<Address>, String> {
+        let address = |text: &String| {
+            if text.starts_with('/') {
+                return Err(format!(
+                    "server {text} is a Unix socket, which nothing but its own host can reach"
+                ));
+            }
+            let (host, port) = text.rsplit_once(':').unwrap_or((text, ""));
+            let host = match self.hosts.get(host) {
+                Some(ip) => ip.to_string(),
+                None => host.to_owned(),
+            };
+            Address::parse(&host, port).map_err(|_| format!("the host name of {text} does not resolve"))
+        };
+        let all = std::iter::once(&server.address).chain(&server.replicas);
+        all.map(address).collect()
+    }
+
+    /// The instances with their groups. Of one that both have, the cluster knows more, and comes last.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (Address, &GroupName)> {
+        let groups = self.sentinel.groups.iter().chain(&self.cluster.groups);
+        groups.flat_map(|(name, group)| group.instances.iter().map(move |address| (*address, name)))
+    }
+}
+
+/// The same, by address.
+pub(super) struct Servers<'a> {
+    known: &'a Known,
+    groups: BTreeMap<Address, &'a GroupName>,
+}
+
+impl<'a> Servers<'a> {
+    pub(super) fn new(known: &'a Known) -> Self {
+        let groups = known.groups().collect();
+        Self { known, groups }
+    }
+
+    /// The group of the cluster, or else of the sentinel.conf, that has this instance.
+    pub(super) fn group_at(&self, address: Address) -> Option<&'a GroupName> {
+        self.groups.get(&address).copied()
+    }
+
+    /// See [`Known::addresses`].
+    pub(super) fn addresses(&self, server: &Server) -> Result<Vec<Address>, String> {
+        self.known.addresses(server)
+    }
+
+    pub(super) fn has_pool(&self, name: &PoolName) -> bool {
+        self.known.cluster.pools.contains_key(name)
+    }
+
+    /// The pool of the cluster that has all these servers, whatever its name is.
+    pub(super) fn pool_of(&self, servers: &BTreeMap<ServerName, Address>) -> Option<&'a PoolName> {
+        let has = |pool: &PoolConfig, server: &ServerName, address: Address| {
+            let mut all = pool.servers.iter();
+            all.any(|other| other.name == *server && self.group_at(address) == Some(&other.group))
+        };
+        let mut pools = self.known.cluster.pools.iter();
+        let found = pools.find(|(_, pool)| servers.iter().all(|(server, address)| has(pool, server, *address)));
+        found.map(|(name, _)| name)
+    }
+
+    /// The instances that are known for a server of a pool: those of the cluster's pool, or of the group that would be made for the
+    /// server at an address without a group.
+    pub(super) fn of_server(&self, pool: &PoolName, server: &ServerName, address: Address) -> &'a [Address] {
+        let config = self.known.cluster.pools.get(pool);
+        let served = config.and_then(|pool| pool.servers.iter().find(|other| other.name == *server));
+        let group = match served {
+            Some(served) => Some(served.group.clone()),
+            None if self.group_at(address).is_some() => None,
+            None => pool.group_of(server).ok(),
+        };
+        group.map_or(&[], |group| self.instances(&group))
+    }
+
+    /// The instances of a group that the cluster or the sentinel.conf has.
+    fn instances(&self, group: &GroupName) -> &'a [Address] {
+        let (cluster, sentinel) = (&self.known.cluster.groups, &self.known.sentinel.groups);
+        let group = cluster.get(group).or_else(|| sentinel.get(group));
+        group.map_or(&[], |group| &group.instances)
+    }
+
+    /// Whether nothing is known of an address: no group has it, and no server replied there.
+    pub(super) fn is_silent(&self, address: Address) -> bool {
+        self.group_at(address).is_none() && !self.known.asked.contains_key(&address)
+    }
+
+    pub(super) fn has_replica(&self, address: Address) -> bool {
+        let group = self.group_at(address);
+        let is_in_cluster = group.is_some_and(|group| self.known.cluster.groups.contains_key(group));
+        if is_in_cluster && !self.known.primaries.is_empty() {
+            return !self.known.primaries.contains(&address);
+        }
+        matches!(self.known.asked.get(&address), Some(Asked::Seen(facts)) if facts.role == Role::Replica)
+    }
+
+    /// What two addresses are that files have for one server.
+    pub(super) fn relation(&self, one: Address, other: Address) -> Relation {
+        if one == other {
+            return Relation::OneGroup;
+        }
+        let asked = |address| self.known.asked.get(&address);
+        match (self.group_at(one), self.group_at(other)) {
+            (Some(group), Some(other_group)) if group == other_group => return Relation::OneGroup,
+            (Some(group), Some(other_group)) => {
+                return Relation::TwoServers(format!("they belong to the groups {group} and {other_group}"));
+            }
+            // The instances of a group need not be reachable from here.
+            (Some(group), None) if asked(one).is_none() => return self.beside(group, other),
+            (None, Some(group)) if asked(other).is_none() => return self.beside(group, one),
+            _ => {}
+        }
+        match (asked(one), asked(other)) {
+            (None, _) | (_, None) => Relation::OldAddress,
+            (Some(Asked::Seen(facts)), Some(Asked::Seen(others))) => relation((one, facts), (other, others)),
+            (Some(Asked::Refused(why)), _) => unclear(one, why),
+            (_, Some(Asked::Refused(why))) => unclear(other, why),
+        }
+    }
+
+    /// What an address is for a group that does not have it.
+    fn beside(&self, group: &GroupName, address: Address) -> Relation {
+        let follows = |facts: &Facts| {
+            let primary = facts.primary.filter(|_| facts.role == Role::Replica);
+            primary.is_some_and(|primary| self.instances(group).contains(&primary))
+        };
+        match self.known.asked.get(&address) {
+            None => Relation::OldAddress,
+            Some(Asked::Seen(facts)) if follows(facts) => Relation::OneGroup,
+            Some(_) => Relation::TwoServers(format!("{address} is no instance of group {group}")),
+        }
+    }
+}
+
+fn relation((one, facts): (Address, &Facts), (other, others): (Address, &Facts)) -> Relation {
+    let is_one_process = facts.run_id.is_drawn() && facts.run_id == others.run_id;
+    let follows = |replica: &Facts, primary: Address| replica.role == Role::Replica && replica.primary == Some(primary);
+    // A master that was filled from a backup of the other one shares its history, and is another server all the same.
+    let is_copy = facts.role == Role::Replica || others.role == Role::Replica;
+    let replid = |facts: &Facts| facts.lineage.as_ref().map(|lineage| lineage.replid.clone());
+    let is_one_stream = is_copy && replid(facts).is_some() && replid(facts) == replid(others);
+    if is_one_process || follows(facts, other) || follows(others, one) || is_one_stream {
+        return Relation::OneGroup;
+    }
+    Relation::TwoServers(match is_copy {
+        true => "neither of them follows the other".to_owned(),
+        false => "both are primaries".to_owned(),
+    })
+}
+
+/// An instance that is there may have data: without its facts it is never taken for an old address.
+fn unclear(address: Address, why: &str) -> Relation {
+    Relation::TwoServers(format!(
+        "{address} does not show whether they are one ({why}): --auth-pass-file"
+    ))
+}

@@ -1,0 +1,417 @@
+//! Reads the files of a fleet, with the line of every fault.
+
+mod clients;
+mod joined;
+mod pools;
+mod redis_clusters;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use cfgserver_leader::fleet::Fleet;
+use cfgserver_model::settings::{INHERIT, Kind};
+use cfgserver_model::text::closest;
+use cfgserver_model::{
+    Address, GroupName, Network, NetworkError, OwnSettings, Setting, redis_settings, text as encoding,
+};
+use toml::de::{DeTable, DeValue};
+
+use super::table::{self, Entry, entries, text, texts};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SourceFile {
+    /// Its path, as it was given.
+    pub path: PathBuf,
+    pub content: Vec<u8>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{file}:{line}: {fault}")]
+pub struct FileFault {
+    pub file: String,
+    /// Its line, from 1.
+    pub line: usize,
+    /// What is wrong, and what to write instead.
+    pub fault: String,
+}
+
+/// A fleet, and where its parts stand.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Parsed {
+    pub fleet: Fleet,
+    places: BTreeMap<Vec<String>, (String, usize)>,
+}
+
+impl Parsed {
+    /// The file and the line of a part, or of the smallest part around it.
+    pub fn place(&self, part: &[String]) -> Option<&(String, usize)> {
+        (1..=part.len())
+            .rev()
+            .find_map(|length| self.places.get(&part[..length]))
+    }
+}
+
+const TOP: [&str; 8] = [
+    "cluster",
+    "zones",
+    "regions",
+    "defaults",
+    "pools",
+    "groups",
+    redis_clusters::SECTION,
+    joined::SECTION,
+];
+const GROUP: [&str; 2] = ["instances", "redis"];
+
+/// What the parts of a file may have, as the manual calls them. Settings of groups may stand in most of them.
+pub fn options() -> [(&'static str, Vec<&'static str>); 7] {
+    [
+        ("top", TOP.to_vec()),
+        ("`[pools.NAME]`", pools::POOL.to_vec()),
+        ("a server", pools::SERVER.to_vec()),
+        ("`[groups.NAME]`", GROUP.to_vec()),
+        ("`[redis-clusters.NAME]`", redis_clusters::options()),
+        ("`[joined.NAME]`", joined::OPTIONS.to_vec()),
+        ("group settings", table::names().collect()),
+    ]
+}
+
+/// Reads all files of a fleet together; gives every fault that is found.
+pub fn parse(files: &[SourceFile]) -> Result<Parsed, Vec<FileFault>> {
+    let mut reader = Reader::default();
+    let mut texts = Vec::new();
+    for file in files {
+        let name = file.path.display().to_string();
+        match encoding::read(&file.content) {
+            Ok(text) => texts.push((file, name, text)),
+            Err(fault) => reader.faults.push(FileFault {
+                file: name,
+                line: fault.line,
+                fault: fault.to_string(),
+            }),
+        }
+    }
+    let mut tables = Vec::new();
+    for (file, name, text) in &texts {
+        let folder = file.path.parent().unwrap_or(file.path.as_path());
+        let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
+        let source = Source {
+            name,
+            line_ends,
+            folder,
+        };
+        match DeTable::parse(text) {
+            Ok(table) => tables.push((source, table.into_inner())),
+            Err(error) => {
+                let at = error.span().map_or(0, |span| span.start);
+                let line = source.line(at);
+                let overlooked = text.lines().nth(line - 1).and_then(encoding::overlooked);
+                let mut fault = error.message().replace('\n', " ");
+                if let Some(reason) = overlooked {
+                    fault += &format!(" ({reason})");
+                }
+                reader.fault(&source, at, fault);
+            }
+        }
+    }
+    if let [(source, _), ..] = tables.as_slice()
+        && tables.len() == files.len()
+        && tables.iter().all(|(_, table)| table.is_empty())
+    {
+        // What is left of an export that failed would take back every setting.
+        let fault = "there is no section in it. To take back all settings of the fleet, write [defaults]";
+        reader.fault(source, 0, fault);
+    }
+    for (source, table) in &tables {
+        reader.file(source, table);
+    }
+    reader.finish()
+}
+
+struct Source<'a> {
+    name: &'a str,
+    /// Positions of the line ends: every part of a large file needs its line.
+    line_ends: Vec<usize>,
+    folder: &'a std::path::Path,
+}
+
+impl Source<'_> {
+    fn line(&self, at: usize) -> usize {
+        1 + self.line_ends.partition_point(|end| *end < at)
+    }
+
+    /// The file and the line.
+    fn place(&self, at: usize) -> (String, usize) {
+        (self.name.to_owned(), self.line(at))
+    }
+}
+
+#[derive(Default)]
+struct Reader {
+    parsed: Parsed,
+    faults: Vec<FileFault>,
+    owners: BTreeMap<Address, (GroupName, String, usize)>,
+}
+
+impl Reader {
+    fn fault(&mut self, source: &Source<'_>, at: usize, fault: impl Into<String>) {
+        self.faults.push(FileFault {
+            file: source.name.to_owned(),
+            line: source.line(at),
+            fault: fault.into(),
+        });
+    }
+
+    /// Notes where a part stands. It is a fault if it stands somewhere else as well.
+    fn note(&mut self, source: &Source<'_>, at: usize, part: &[&str]) -> bool {
+        let part: Vec<String> = part.iter().map(|word| (*word).to_owned()).collect();
+        if let Some((file, line)) = self.parsed.places.get(&part).cloned() {
+            self.fault(source, at, format!("{} is in {file}:{line} already", part.join(" ")));
+            return false;
+        }
+        self.parsed.places.insert(part, source.place(at));
+        true
+    }
+
+    /// An option has several spellings: it is a fault if it stands there in two of them.
+    fn once(&mut self, source: &Source<'_>, entry: &Entry<'_>, given: &mut Vec<String>) {
+        if given.contains(&entry.option) {
+            self.fault(source, entry.at, format!("{} is there twice", entry.option));
+        }
+        given.push(entry.option.clone());
+    }
+
+    fn unknown(&mut self, source: &Source<'_>, of: &str, entry: &Entry<'_>, known: &[&str]) {
+        let section = of.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        let section = section.filter(|_| known.contains(&"redis") && redis_settings::find(&entry.option).is_some());
+        if let Some(section) = section {
+            let fault = format!("{} is a setting of Redis: write it below [{section}.redis]", entry.name);
+            return self.fault(source, entry.at, fault);
+        }
+        let meant = closest(&entry.option, known.iter().copied());
+        let rest = match meant {
+            Some(meant) => format!("did you mean {meant}?"),
+            None => format!("it has {}", known.join(", ")),
+        };
+        self.fault(source, entry.at, format!("{of} has no option '{}'; {rest}", entry.name));
+    }
+
+    fn defaults(&mut self, source: &Source<'_>, defaults: &DeTable<'_>) {
+        for entry in entries(defaults) {
+            if entry.option == "redis" {
+                let redis = self.redis(source, &["defaults", "redis"], &entry);
+                self.parsed.fleet.defaults.redis.extend(redis);
+            } else if self.note(source, entry.at, &["defaults", &entry.option]) {
+                let settings = self.setting(source, "[defaults]", &entry, &["redis"]);
+                self.parsed.fleet.defaults.settings.extend(settings);
+            }
+        }
+    }
+
+    /// Settings of Redis instances: a section of names and values.
+    fn redis(&mut self, source: &Source<'_>, part: &[&str], entry: &Entry<'_>) -> BTreeMap<String, String> {
+        let DeValue::Table(redis) = entry.value else {
+            let fault = format!("expected [{}], with settings of Redis below", part.join("."));
+            self.fault(source, entry.at, fault);
+            return BTreeMap::new();
+        };
+        let mut settings = BTreeMap::new();
+        for entry in entries(redis) {
+            if redis_settings::find(&entry.option).is_none() && table::row(&entry.option).is_some() {
+                let section = part[..part.len() - 1].join(".");
+                let fault = format!(
+                    "{} is a setting of groups, not of Redis: write it below [{section}]",
+                    entry.name
+                );
+                self.fault(source, entry.at, fault);
+                continue;
+            }
+            // Other tools have `save` as a list: ["900 1", "300 10"].
+            let value = match entry.value {
+                DeValue::Array(_) => texts(entry.value).ok().map(|texts| texts.join(" ")),
+                value => text(value),
+            };
+            match value {
+                Some(value) if self.note(source, entry.at, &[part, &[entry.option.as_str()]].concat()) => {
+                    match redis_settings::check(&entry.option, &value) {
+                        Ok((name, value)) => {
+                            if settings.insert(name.to_owned(), value).is_some() {
+                                self.fault(source, entry.at, format!("{name} is there twice, under two names"));
+                            }
+                        }
+                        Err(fault) => self.fault(source, entry.at, fault),
+                    }
+                }
+                Some(_) => {}
+                None => self.fault(source, entry.at, format!("{}: expected a text or a number", entry.name)),
+            }
+        }
+        settings
+    }
+
+    /// A setting of groups; `others` are the options that may stand beside it.
+    fn setting(&mut self, source: &Source<'_>, of: &str, entry: &Entry<'_>, others: &[&'static str]) -> Vec<Setting> {
+        let Some(row) = table::row(&entry.option) else {
+            let known: Vec<&str> = others.iter().copied().chain(table::names()).collect();
+            self.unknown(source, of, entry, &known);
+            return Vec::new();
+        };
+        let word = text(entry.value).unwrap_or_default();
+        if word.eq_ignore_ascii_case(INHERIT) && !matches!(row.kind, Kind::Text(_)) {
+            return Vec::new();
+        }
+        match table::read(row, entry.value, source.folder) {
+            Ok(settings) => settings,
+            Err(fault) => {
+                self.fault(source, entry.at, format!("{}: {fault}", entry.name));
+                Vec::new()
+            }
+        }
+    }
+
+    fn file(&mut self, source: &Source<'_>, table: &DeTable<'_>) {
+        for entry in entries(table) {
+            match (entry.option.as_str(), entry.value) {
+                ("defaults", DeValue::Table(defaults)) => self.defaults(source, defaults),
+                ("cluster", value) => self.cluster(source, entry.at, value),
+                ("zones", DeValue::Table(zones)) => self.zones(source, zones),
+                ("regions", DeValue::Table(regions)) => self.regions(source, regions),
+                ("pools", DeValue::Table(pools)) => {
+                    for entry in entries(pools) {
+                        self.pool(source, &entry);
+                    }
+                }
+                ("groups", DeValue::Table(groups)) => {
+                    for entry in entries(groups) {
+                        self.group(source, &entry);
+                    }
+                }
+                (redis_clusters::SECTION, DeValue::Table(clusters)) => {
+                    for entry in entries(clusters) {
+                        self.redis_cluster(source, &entry);
+                    }
+                }
+                (joined::SECTION, DeValue::Table(sections)) => {
+                    for entry in entries(sections) {
+                        self.joined(source, &entry);
+                    }
+                }
+                ("defaults", _) => self.fault(source, entry.at, "expected [defaults], with settings below"),
+                ("zones" | "regions" | "pools" | "groups" | redis_clusters::SECTION | joined::SECTION, _) => {
+                    self.fault(source, entry.at, format!("expected a section: [{}.NAME]", entry.name));
+                }
+                _ => self.unknown(source, "the file", &entry, &TOP),
+            }
+        }
+    }
+
+    fn cluster(&mut self, source: &Source<'_>, at: usize, value: &DeValue<'_>) {
+        let id = text(value)
+            .filter(|id| !id.is_empty())
+            .map(|id| id.to_ascii_lowercase());
+        match (&self.parsed.fleet.cluster, id) {
+            (_, None) => self.fault(source, at, "cluster: expected the beginning of the cluster's id"),
+            (Some(known), Some(id)) if *known != id => {
+                let fault = format!("cluster: another file has {known}: all files are for one cluster");
+                self.fault(source, at, fault);
+            }
+            (_, Some(id)) => {
+                self.parsed.fleet.cluster = Some(id);
+                self.parsed.places.insert(vec!["cluster".to_owned()], source.place(at));
+            }
+        }
+    }
+
+    fn zones(&mut self, source: &Source<'_>, zones: &DeTable<'_>) {
+        for entry in entries(zones) {
+            if !self.note(source, entry.at, &["zones", entry.name]) {
+                continue;
+            }
+            let prefixes = texts(entry.value).unwrap_or_default();
+            let wrong = prefixes.iter().find_map(|prefix| prefix.parse::<Network>().err());
+            // An address without its length is a typing error more often than a zone of one host.
+            let is_whole = !prefixes.is_empty() && prefixes.iter().all(|prefix| prefix.contains('/'));
+            if !is_whole || wrong.is_some() {
+                let fault = match wrong {
+                    Some(fault @ NetworkError::NotFirst { .. }) => format!("{}: {fault}", entry.name),
+                    _ => format!("{}: expected a network, such as \"10.1.0.0/16\"", entry.name),
+                };
+                self.fault(source, entry.at, fault);
+                continue;
+            }
+            self.parsed.fleet.zones.insert(entry.name.to_owned(), prefixes);
+        }
+    }
+
+    fn regions(&mut self, source: &Source<'_>, regions: &DeTable<'_>) {
+        for entry in entries(regions) {
+            if !self.note(source, entry.at, &["regions", entry.name]) {
+                continue;
+            }
+            match texts(entry.value).ok().filter(|zones| !zones.is_empty()) {
+                Some(zones) => _ = self.parsed.fleet.regions.insert(entry.name.to_owned(), zones),
+                None => self.fault(source, entry.at, format!("{}: expected a list of zones", entry.name)),
+            }
+        }
+    }
+
+    fn instances(&mut self, source: &Source<'_>, at: usize, group: &GroupName, instances: Vec<cfgserver_model::Place>) {
+        for instance in &instances {
+            let own = (group.clone(), source.name.to_owned(), source.line(at));
+            if let Some((other, file, line)) = self.owners.insert(instance.address, own) {
+                let fault = format!("{instance} is an instance of {other} already ({file}:{line})");
+                self.fault(source, at, fault);
+            }
+        }
+        let known = self.parsed.fleet.groups.entry(group.clone()).or_default();
+        if known.instances.is_empty() {
+            known.set_places(instances);
+        }
+        self.put_group(source, at, group);
+    }
+
+    /// Notes the first place of a group.
+    fn put_group(&mut self, source: &Source<'_>, at: usize, group: &GroupName) {
+        let part = vec!["groups".to_owned(), group.to_string()];
+        let places = &mut self.parsed.places;
+        places.entry(part).or_insert_with(|| source.place(at));
+    }
+
+    fn group(&mut self, source: &Source<'_>, entry: &Entry<'_>) {
+        let (Ok(name), DeValue::Table(group)) = (GroupName::new(entry.name), entry.value) else {
+            let fault = "expected [groups.NAME]; a name is 1 to 255 bytes of printable ASCII without space and comma";
+            return self.fault(source, entry.at, fault);
+        };
+        // The instances may stand with a server, and the settings here.
+        if !self.note(source, entry.at, &["groups", name.as_str(), "settings"]) {
+            return;
+        }
+        let of = format!("[groups.{name}]");
+        let (mut own, mut given) = (OwnSettings::default(), Vec::new());
+        for entry in entries(group) {
+            self.once(source, &entry, &mut given);
+            match entry.option.as_str() {
+                "instances" => match table::places(entry.value) {
+                    Ok(instances) => self.instances(source, entry.at, &name, instances),
+                    Err(fault) => self.fault(source, entry.at, format!("instances: {fault}")),
+                },
+                "redis" => own.redis = self.redis(source, &["groups", name.as_str(), "redis"], &entry),
+                _ => {
+                    let settings = self.setting(source, &of, &entry, &GROUP);
+                    own.settings.extend(settings);
+                }
+            }
+        }
+        self.put_group(source, entry.at, &name);
+        self.parsed.fleet.groups.entry(name).or_default().own = own;
+    }
+
+    fn finish(mut self) -> Result<Parsed, Vec<FileFault>> {
+        if self.faults.is_empty() {
+            return Ok(self.parsed);
+        }
+        self.faults
+            .sort_by(|one, other| (&one.file, one.line).cmp(&(&other.file, other.line)));
+        Err(self.faults)
+    }
+}

@@ -1,0 +1,58 @@
+//! The clients of a pool in the file: `{ "10.1.0.0/24" = "rw" }`, or a section of its own.
+
+use cfgserver_model::pools::{ClientRange, ClientRangeError, Clients, Rights};
+use toml::de::DeValue;
+
+use super::super::table::{Entry, entries, text};
+use super::{Reader, Source};
+
+impl Reader {
+    /// The clients of a pool; none if there is a fault.
+    pub(super) fn clients(&mut self, source: &Source<'_>, entry: &Entry<'_>) -> Clients {
+        let listed = match entry.value {
+            DeValue::Table(table) => entries(table),
+            _ => Vec::new(),
+        };
+        if listed.is_empty() {
+            let fault = "clients: expected { \"10.1.0.0/24\" = \"rw\" }. Without clients, everybody is served";
+            self.fault(source, entry.at, fault);
+        }
+        let (mut clients, mut places) = (Clients::default(), Vec::new());
+        let faults_before = self.faults.len();
+        for entry in listed {
+            let fault = match one(&entry) {
+                Ok((range, rights)) => {
+                    places.push((range, entry.at));
+                    (!clients.put(range, rights)).then(|| format!("{range} is there twice"))
+                }
+                Err(fault) => Some(fault),
+            };
+            if let Some(fault) = fault {
+                self.fault(source, entry.at, format!("clients: {fault}"));
+            }
+        }
+        if self.faults.len() > faults_before {
+            return Clients::default();
+        }
+        if let Err(fault) = clients.check() {
+            let place = places.iter().find(|(range, _)| Some(*range) == fault.range());
+            let at = place.map_or(entry.at, |(_, at)| *at);
+            self.fault(source, at, format!("clients: {fault}"));
+            return Clients::default();
+        }
+        clients
+    }
+}
+
+fn one(entry: &Entry<'_>) -> Result<(ClientRange, Rights), String> {
+    if matches!(entry.value, DeValue::Table(_)) {
+        return Err("an address needs quotes: \"10.1.0.7\" = \"r\"".to_owned());
+    }
+    let range = entry
+        .name
+        .parse()
+        .map_err(|fault: ClientRangeError| fault.to_string())?;
+    let word = text(entry.value).unwrap_or_default().to_ascii_lowercase();
+    let rights = Rights::named(&word).ok_or_else(|| format!("{range}: expected \"r\", \"w\" or \"rw\""))?;
+    Ok((range, rights))
+}

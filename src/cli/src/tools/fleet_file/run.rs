@@ -1,0 +1,498 @@
+//! Carries out `plan`, `apply` and `export --format toml`. `update/` has `export --update`, and `import_files` has
+//! `import --format toml`.
+//!
+//! What does not live here: what a file means, what there is to do, and how it is shown.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+use bytes::Bytes;
+use cfgserver_client::ask;
+use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, LEFT, Node, USAGE, block_on};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::operator::Operator;
+use cfgserver_client::terminal::{NOTHING_DONE, is_agreed, read_file, say, say_plainly};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
+use cfgserver_leader::fleet::{
+    ALLOW_REVERT, Fleet, FleetPlan, FleetPlanLine, FleetRefusal, FleetRequest, RefusalCode, Unfinished,
+};
+use cfgserver_leader::planned_work::{PlannedStatus, SplitPhase};
+use cfgserver_model::text::have;
+use cfgserver_model::{Age, GroupName, HostPort, Timestamp};
+use cfgserver_redis::LinkError;
+use cfgserver_state::sentinel::errors::ReplyKind;
+use serde::de::DeserializeOwned;
+
+use super::follow::{follow, is_given_up, moved};
+use super::show::{has_rest, short};
+use super::{
+    ApplyOptions, Detail, Parsed, PlanOptions, SourceFile, parse, show_changes, show_other_modes, show_plan,
+    show_refusal, to_toml,
+};
+use crate::tools::changes::{Progress, wait_for_shape, wait_until_joined};
+
+/// How often is asked how far an `apply` is.
+pub(super) const AGAIN_MS: Age = 500;
+/// How long an `apply` waits without any progress.
+pub(super) const PATIENCE_MS: Age = 60_000;
+/// A node takes a limited number of bytes in one argument.
+const PART_BYTES: usize = 512 << 10;
+const FAULTS_SHOWN: usize = 20;
+
+/// Nobody knows what came of these files.
+fn unknown(files: &str) -> String {
+    format!("it may or may not have been applied: cfgserver plan {files} shows it")
+}
+
+/// Prints the fleet as a file; returns the exit code.
+pub fn print_fleet(nodes: &Nodes) -> anyhow::Result<u8> {
+    block_on(async {
+        let fleet = Node::meet(nodes).await?.fleet(&["CFG", "FLEET"]).await?;
+        say(&to_toml(&fleet));
+        Ok(DONE)
+    })
+}
+
+pub(super) fn content(path: &Path) -> anyhow::Result<Vec<u8>> {
+    read_file(path, "the file of any fleet")
+}
+
+pub(super) fn read_sources(files: &[PathBuf]) -> anyhow::Result<Vec<SourceFile>> {
+    let read = |path: &PathBuf| {
+        let content = content(path)?;
+        let path = path.clone();
+        Ok(SourceFile { path, content })
+    };
+    files.iter().map(read).collect()
+}
+
+/// The fleet of all files; `None` after every fault was printed.
+pub(super) fn read_fleet(files: &[SourceFile]) -> Option<Parsed> {
+    match parse(files) {
+        Ok(parsed) => Some(parsed),
+        Err(faults) => {
+            print_first(&faults, |fault| complain!("cfgserver: {fault}"));
+            None
+        }
+    }
+}
+
+/// Prints the first of several faults, with which nothing is done.
+fn print_first<Fault>(faults: &[Fault], print: impl Fn(&Fault)) {
+    faults.iter().take(FAULTS_SHOWN).for_each(print);
+    if faults.len() > FAULTS_SHOWN {
+        complain!("cfgserver: and {} more", faults.len() - FAULTS_SHOWN);
+    }
+    complain!("{NOTHING_DONE}");
+}
+
+fn request(options: &PlanOptions, parsed: &Parsed) -> FleetRequest {
+    FleetRequest {
+        fleet: parsed.fleet.clone(),
+        files: options.files.iter().map(|path| file_name(path)).collect(),
+        revision: options.revision,
+        only: options.only.clone(),
+        prune: options.prune,
+        allow_key_moves: options.allow_key_moves.clone(),
+        overwrite: options.overwrite,
+        discard_data: options.discard_data.clone(),
+        keep_foreign_keys: options.keep_foreign_keys,
+        ignore_proxy: options.ignore_proxy.clone(),
+        beside_sentinels: options.beside_sentinels,
+        fill: options.fill.clone(),
+        ..FleetRequest::default()
+    }
+}
+
+fn file_name(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or(path.as_os_str())
+        .to_string_lossy()
+        .into_owned()
+}
+
+fn print_refusals(plan: &FleetPlan, parsed: &Parsed, options: &PlanOptions, nodes: &Nodes, node: &HostPort) {
+    let files = options.names();
+    print_first(&plan.refused, |refusal| {
+        if refusal.code == RefusalCode::WrongCluster {
+            let wanted = parsed.fleet.cluster.as_deref().unwrap_or_default();
+            let id = short(&plan.cluster);
+            complain!("cfgserver: {files} is for cluster {wanted}, and {node} belongs to {id}.");
+        } else {
+            let text = show_refusal(refusal, parsed.place(&refusal.place), &files);
+            complain!("{}", options.typed(nodes, &text, &options.part()).trim_end());
+        }
+    });
+}
+
+/// Whether a refusal only says that a later `apply` has replaced the file.
+fn is_reverting(refusal: &FleetRefusal) -> bool {
+    refusal.option == ALLOW_REVERT
+}
+
+/// Whether the plan is complete although it is refused: then it is shown.
+fn is_complete(plan: &FleetPlan) -> bool {
+    plan.refused.iter().all(|refusal| !refusal.option.is_empty())
+}
+
+/// The plan of a request. An earlier file is not refused if the operator accepts that.
+async fn plan_for(node: &mut Node, request: &FleetRequest, options: &PlanOptions) -> anyhow::Result<FleetPlan> {
+    let mut plan = node.plan(request).await?;
+    plan.refused
+        .retain(|refusal| !(options.allow_revert && is_reverting(refusal)));
+    Ok(plan)
+}
+
+/// The exit code of a plan that can be applied.
+fn left(plan: &FleetPlan) -> u8 {
+    if !has_rest(plan) && (plan.applied || plan.changes.is_empty()) {
+        DONE
+    } else {
+        LEFT
+    }
+}
+
+/// Prints what the files would change; returns the exit code.
+pub fn plan(options: &PlanOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+    block_on(async {
+        let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
+            return Ok(FAILED);
+        };
+        let mut node = Node::meet(nodes).await?;
+        let plan = plan_for(&mut node, &request(options, &parsed), options).await?;
+        if options.json {
+            say(&format!("{}\n", serde_json::to_string(&plan)?));
+        } else if is_complete(&plan) {
+            let text = show_plan(&plan, &options.names(), Detail::of(options.full));
+            say_plainly(&options.typed(nodes, &text, &options.given()));
+        }
+        if !plan.refused.is_empty() {
+            print_refusals(&plan, &parsed, options, nodes, &node.place);
+            // What an earlier file changes is as good a plan as any.
+            let is_earlier = plan.refused.iter().all(is_reverting);
+            return Ok(if is_earlier { LEFT } else { FAILED });
+        }
+        Ok(left(&plan))
+    })
+}
+
+/// Has the nodes do what the files say; returns the exit code.
+pub fn apply(options: &PlanOptions, own: &ApplyOptions, operator: &Operator, nodes: &Nodes) -> anyhow::Result<u8> {
+    block_on(async {
+        let Some(parsed) = read_fleet(&read_sources(&options.files)?) else {
+            return Ok(FAILED);
+        };
+        let mut node = Node::meet(nodes).await?;
+        let mut request = request(options, &parsed);
+        request.soak_ms = own.soak;
+        let plan = plan_for(&mut node, &request, options).await?;
+        if !plan.refused.is_empty() {
+            print_refusals(&plan, &parsed, options, nodes, &node.place);
+            return Ok(FAILED);
+        }
+        if !options.json {
+            let text = show_changes(&plan, &options.names(), Detail::of(options.full));
+            say_plainly(&options.typed(nodes, &text, &options.given()));
+        }
+        if !plan.changes.is_empty() && !own.yes {
+            if options.json || !std::io::stdin().is_terminal() {
+                complain!("cfgserver: without a terminal and with --json, apply needs --yes\n{NOTHING_DONE}");
+                return Ok(USAGE);
+            }
+            let id = short(&plan.cluster);
+            if !is_agreed(&format!("Apply this to cluster {id}?"))? {
+                return Ok(FAILED);
+            }
+        }
+        request.apply = true;
+        // Exactly what was shown.
+        request.revision = Some(options.revision.unwrap_or(plan.revision));
+        operator.introduce(&mut node.link, FLEET_LIMIT).await;
+        let mut applied = match node.send("APPLY", &request).await {
+            Ok(Ok(applied)) => applied,
+            Ok(Err(refusal)) if ReplyKind::of(&refusal) == ReplyKind::OutcomeUnknown => {
+                bail!(unknown(&options.names()))
+            }
+            Ok(Err(refusal)) => {
+                // Somebody was faster: a new plan says it with the places in the files.
+                request.apply = false;
+                match node.plan(&request).await {
+                    Ok(plan) if !plan.refused.is_empty() => print_refusals(&plan, &parsed, options, nodes, &node.place),
+                    _ => complain!("cfgserver: {refusal}\n{NOTHING_DONE}"),
+                }
+                return Ok(FAILED);
+            }
+            Err(error) if error.is::<LinkError>() => return Err(error.context(unknown(&options.names()))),
+            Err(error) => return Err(error),
+        };
+        if options.json {
+            say(&format!("{}\n", serde_json::to_string(&applied)?));
+        } else if !applied.changes.is_empty() {
+            say_plainly(&show_other_modes(&plan, &applied));
+            say(&accepted(&applied));
+        }
+        if own.no_wait {
+            return Ok(DONE);
+        }
+        request.apply = false;
+        request.revision = None;
+        // So the leader knows a client that asks again and again.
+        request.files.clear();
+        let (unfinished, parts) = node.wait(&request, nodes, &moved(&applied), options).await?;
+        applied.unfinished = unfinished;
+        let settings = match applied.rollout {
+            true => follow(&mut node, nodes, options.json).await?,
+            false => DONE,
+        };
+        let parted = if parts { LEFT } else { DONE };
+        let mut code = left(&applied).max(settings).max(parted);
+        for change in &applied.changes {
+            if let FleetPlanLine::ReshapeRedisCluster { name, .. } = change {
+                code = code.max(wait_for_shape(nodes, name.as_str(), options.json).await?);
+            } else if let FleetPlanLine::JoinPools { name, .. } = change {
+                code = code.max(wait_until_joined(nodes, name.as_str(), options.json).await?);
+            }
+        }
+        Ok(code)
+    })
+}
+
+fn accepted(plan: &FleetPlan) -> String {
+    let revision = plan.revision;
+    if std::io::stdout().is_terminal() {
+        return format!("\nAccepted (revision {revision}). Ctrl-C ends this display, not the work.\n");
+    }
+    format!(
+        "{} accepted revision={revision} changes={}\n",
+        utc(Clock::start().wall()),
+        plan.changes.len()
+    )
+}
+
+/// `2026-03-14T02:14:07Z`
+pub(super) fn utc(time: Timestamp) -> String {
+    let (date, time) = time.date_and_time();
+    format!("{date}T{time}Z")
+}
+
+/// The requests to a node about the fleet.
+pub(crate) trait FleetRequests {
+    /// The plan of a request, or what came of it.
+    async fn send(&mut self, command: &'static str, request: &FleetRequest) -> anyhow::Result<ask::Answer<FleetPlan>>;
+
+    async fn plan(&mut self, request: &FleetRequest) -> anyhow::Result<FleetPlan>;
+
+    /// The fleet, or another document about it.
+    async fn fleet<T: DeserializeOwned>(&mut self, words: &[&str]) -> anyhow::Result<T>;
+
+    /// Planned work that is left to do, if the node knows of any.
+    async fn planned(&mut self) -> Option<PlannedStatus>;
+
+    /// Takes another node after an error, if one answers. It is too late for that when nothing was known for long.
+    async fn replace(&mut self, nodes: &Nodes, error: anyhow::Error, is_late: bool) -> anyhow::Result<()>;
+
+    /// The groups that still have an instance which is not on its way out any more. No plan shows that: members may be attached by hand.
+    async fn not_left(&mut self, before: &[Unfinished], plan: &FleetPlan) -> Vec<GroupName>;
+
+    /// Waits until every instance has a copy of the data. Returns what is left when nothing moves any more, and whether groups are
+    /// still to part. A leader or a node that goes away meanwhile does not end the wait.
+    async fn wait(
+        &mut self,
+        request: &FleetRequest,
+        nodes: &Nodes,
+        moved: &BTreeSet<String>,
+        options: &PlanOptions,
+    ) -> anyhow::Result<(Vec<Unfinished>, bool)>;
+}
+
+impl FleetRequests for Node {
+    async fn send(&mut self, command: &'static str, request: &FleetRequest) -> anyhow::Result<ask::Answer<FleetPlan>> {
+        let document = serde_json::to_vec(request)?;
+        let secrets = request.fleet.secrets();
+        secrets.for_each(|secret| self.link.hide(secret.as_bytes()));
+        let mut words = vec![Bytes::from_static(b"CFG"), Bytes::from_static(command.as_bytes())];
+        words.extend(document.chunks(PART_BYTES).map(Bytes::copy_from_slice));
+        self.read(words, "the node's plan").await
+    }
+
+    async fn plan(&mut self, request: &FleetRequest) -> anyhow::Result<FleetPlan> {
+        let plan = self.send("PLAN", request).await?;
+        plan.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.place))
+    }
+
+    async fn fleet<T: DeserializeOwned>(&mut self, words: &[&str]) -> anyhow::Result<T> {
+        let with_names = [words, &["NAMES"]].concat();
+        let fleet = match self.read(ask::request(&with_names), "the node's fleet").await? {
+            // A node of an earlier release does not know the option.
+            Err(_) => self.read(ask::request(words), "the node's fleet").await?,
+            fleet => fleet,
+        };
+        fleet.map_err(|refusal| anyhow::anyhow!("the node at {}: {refusal}", self.place))
+    }
+
+    async fn planned(&mut self) -> Option<PlannedStatus> {
+        let words = cfgserver_redis::request(["CFG", "CHANGES", "JSON"]);
+        let status: PlannedStatus = self.read(words, "the planned work").await.ok()?.ok()?;
+        Some(status).filter(|status| !status.is_done())
+    }
+
+    async fn replace(&mut self, nodes: &Nodes, error: anyhow::Error, is_late: bool) -> anyhow::Result<()> {
+        if is_late {
+            return Err(error.context("it is applied, but how far it is cannot be asked"));
+        }
+        if let Ok(node) = Self::meet(nodes).await {
+            *self = node;
+        }
+        Ok(())
+    }
+
+    async fn not_left(&mut self, before: &[Unfinished], plan: &FleetPlan) -> Vec<GroupName> {
+        let ended = Vec::from_iter(before.iter().filter(|one| one.leaves && !plan.unfinished.contains(one)));
+        if ended.is_empty() {
+            return Vec::new();
+        }
+        let groups = self
+            .fleet::<Fleet>(&["CFG", "FLEET"])
+            .await
+            .map(|fleet| fleet.groups)
+            .unwrap_or_default();
+        let stays = |one: &&Unfinished| {
+            groups
+                .get(&one.group)
+                .is_some_and(|group| group.instances.contains(&one.instance))
+        };
+        ended.into_iter().filter(stays).map(|one| one.group.clone()).collect()
+    }
+
+    async fn wait(
+        &mut self,
+        request: &FleetRequest,
+        nodes: &Nodes,
+        moved: &BTreeSet<String>,
+        options: &PlanOptions,
+    ) -> anyhow::Result<(Vec<Unfinished>, bool)> {
+        let (clock, json, files) = (Clock::start(), options.json, options.names());
+        let mut left: Option<Vec<Unfinished>> = None;
+        let (mut since, mut progress) = (clock.now(), Progress::default());
+        let mut stayed = BTreeSet::new();
+        loop {
+            let is_late = clock.now().since(since) >= PATIENCE_MS;
+            match self.plan(request).await {
+                Ok(plan) if plan.unfinished.is_empty() && is_given_up(&plan, moved) => {
+                    bail!(
+                        "the nodes have given up what they had begun, as after a restore from a backup: cfgserver plan {files}"
+                    )
+                }
+                Ok(plan) => {
+                    // Somebody has cancelled their moves: they have the instances that they had.
+                    let is_move = |name: &str| ["instances", "split"].contains(&name);
+                    let kept = plan.kept.iter().filter(|kept| is_move(&kept.value.name));
+                    let mut before = left.take().unwrap_or_default();
+                    stayed.extend(self.not_left(&before, &plan).await);
+                    let cancelled: BTreeSet<&str> = kept
+                        .map(|kept| kept.of.as_str())
+                        .filter(|group| moved.contains(*group))
+                        .chain(stayed.iter().map(GroupName::as_str))
+                        .collect();
+                    let is_cancelled = |instance: &Unfinished| cancelled.contains(instance.group.as_str());
+                    before.retain(|instance| !is_cancelled(instance));
+                    let joined = before.iter().filter(|instance| !plan.unfinished.contains(instance));
+                    let joined: Vec<&Unfinished> = joined.collect();
+                    if !joined.is_empty() {
+                        since = clock.now();
+                        show_joined(&joined, plan.unfinished.len(), json);
+                    }
+                    let planned = self.planned().await;
+                    // Until its proxies follow, a half has one copy less. Keys are deleted in peace.
+                    let parts = |status: &PlannedStatus| {
+                        let mut splits = status.splits.iter();
+                        splits.any(|split| split.phase != SplitPhase::Cleaning)
+                    };
+                    let parts = planned.as_ref().is_some_and(parts);
+                    let planned = planned.filter(|_| parts || !plan.unfinished.is_empty());
+                    if let Some(status) = planned.as_ref().filter(|_| !json) {
+                        progress.show(status, &clock, nodes);
+                    }
+                    // A large copy takes as long as it takes.
+                    if is_late && planned.as_ref().is_some_and(PlannedStatus::copies) {
+                        since = clock.now();
+                        left = Some(plan.unfinished);
+                        continue;
+                    }
+                    if plan.unfinished.is_empty() && !cancelled.is_empty() {
+                        let groups: Vec<&str> = cancelled.into_iter().collect();
+                        bail!(
+                            "another operator has cancelled the move of {}: its instances stay as they were. To begin it again: \
+                             cfgserver apply {files} --overwrite",
+                            groups.join(", ")
+                        );
+                    }
+                    // No order is sent to the instances of an observed group.
+                    let is_observed = |left: &Unfinished| plan.observed.contains(&left.group);
+                    if plan.unfinished.iter().all(is_observed) && !parts || is_late {
+                        for finished in plan.unfinished.iter().take(FAULTS_SHOWN) {
+                            let (group, instance) = (&finished.group, finished.instance);
+                            let what = match finished.leaves {
+                                _ if is_observed(finished) => "waits for the end of mode observe",
+                                true => "has not left yet",
+                                false => "still has no copy of the data",
+                            };
+                            let mut rows = planned.iter().flat_map(|status| &status.groups);
+                            let waits = rows
+                                .find(|row| row.group == group.as_str())
+                                .and_then(|row| row.waits.first());
+                            let why = waits.map_or_else(String::new, |why| format!("{why}: "));
+                            nodes.complain(&format!(
+                                "cfgserver: {group}: {instance} {what}: {why}cfgserver changes {group}"
+                            ));
+                        }
+                        let splits = planned.iter().flat_map(|status| &status.splits);
+                        for split in splits.filter(|split| parts && !split.waits.is_empty()) {
+                            let (group, why) = (&split.group, &split.waits[0]);
+                            nodes.complain(&format!("cfgserver: {group}: waits: {why}: cfgserver changes {group}"));
+                        }
+                        return Ok((plan.unfinished, parts));
+                    }
+                    left = Some(plan.unfinished);
+                }
+                Err(error) => self.replace(nodes, error, is_late).await?,
+            }
+            clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+        }
+    }
+}
+
+/// A line per event for logs, and a number for people.
+fn show_joined(joined: &[&Unfinished], left: usize, json: bool) {
+    if json {
+        return;
+    }
+    if std::io::stdout().is_terminal() {
+        return say(&format!(
+            "{} joined or left, {left} to follow\n",
+            have(joined.len() as u64, "instance")
+        ));
+    }
+    let time = utc(Clock::start().wall());
+    for instance in joined {
+        let what = if instance.leaves { "left" } else { "joined" };
+        let (group, address) = (&instance.group, instance.instance);
+        say(&format!("{time} {what} group={group} instance={address}\n"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_shown_in_utc() {
+        assert_eq!(utc(Timestamp(0)), "1970-01-01T00:00:00Z");
+        assert_eq!(utc(Timestamp(1_709_164_799_999)), "2024-02-28T23:59:59Z");
+        assert_eq!(utc(Timestamp(1_709_164_800_000)), "2024-02-29T00:00:00Z");
+        assert_eq!(utc(Timestamp(1_773_454_447_000)), "2026-03-14T02:14:07Z");
+    }
+}

@@ -1,0 +1,189 @@
+//! Values of a TOML file as people write them: numbers in quotes, words in any letter case, spaces around an address.
+//! Settings of groups are read by the table of group settings.
+
+use std::path::Path;
+
+use cfgserver_io::secret::Secret;
+use cfgserver_leader::fleet::may_be_in_file;
+use cfgserver_model::settings::{self, Kind, Row, TABLE};
+use cfgserver_model::{Address, Place, Setting};
+use toml::de::{DeTable, DeValue};
+
+/// A key of a table, with the place of both.
+pub(super) struct Entry<'a> {
+    /// As it is known: lower case, with dashes.
+    pub(super) option: String,
+    /// As it is written.
+    pub(super) name: &'a str,
+    pub(super) at: usize,
+    pub(super) value: &'a DeValue<'a>,
+}
+
+/// An option as it is known: lower case, with dashes.
+pub(super) fn option(key: &str) -> String {
+    key.trim().to_ascii_lowercase().replace('_', "-")
+}
+
+/// The entries of a table in the order of the file.
+pub(super) fn entries<'a>(table: &'a DeTable<'a>) -> Vec<Entry<'a>> {
+    let entry = |(key, value): (
+        &'a toml::Spanned<std::borrow::Cow<'a, str>>,
+        &'a toml::Spanned<DeValue<'a>>,
+    )| Entry {
+        option: option(key.get_ref()),
+        name: key.get_ref().trim(),
+        at: key.span().start,
+        value: value.get_ref(),
+    };
+    let mut entries: Vec<Entry<'a>> = table.iter().map(entry).collect();
+    entries.sort_by_key(|entry| entry.at);
+    entries
+}
+
+/// A text or a number as text; `None` for everything else.
+pub(super) fn text(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.trim().to_owned()),
+        DeValue::Integer(number) => {
+            let number = i64::from_str_radix(number.as_str(), number.radix()).ok()?;
+            Some(number.to_string())
+        }
+        DeValue::Boolean(yes) => Some(if *yes { "yes" } else { "no" }.to_owned()),
+        DeValue::Float(_) | DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
+    }
+}
+
+/// A whole number, with or without quotes.
+pub(super) fn number<T: TryFrom<u64>>(value: &DeValue<'_>) -> Result<T, String> {
+    let number = text(value).and_then(|text| text.parse::<u64>().ok());
+    let number = number.and_then(|number| T::try_from(number).ok());
+    number.ok_or_else(|| "expected a whole number".to_owned())
+}
+
+/// `true` or `false`, `yes` or `no`.
+pub(super) fn yes_or_no(value: &DeValue<'_>) -> Result<bool, String> {
+    match text(value).unwrap_or_default().to_ascii_lowercase().as_str() {
+        "yes" | "true" | "on" => Ok(true),
+        "no" | "false" | "off" => Ok(false),
+        _ => Err("expected true or false".to_owned()),
+    }
+}
+
+/// A list of texts. One text with commas will do as well.
+pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
+    let wrong = || "expected a list of texts".to_owned();
+    match value {
+        DeValue::String(text) => Ok(text
+            .split([',', ' '])
+            .map(str::trim)
+            .filter(|text| !text.is_empty())
+            .map(str::to_owned)
+            .collect()),
+        DeValue::Array(items) => items
+            .iter()
+            .map(|item| text(item.get_ref()).ok_or_else(wrong))
+            .collect(),
+        _ => Err(wrong()),
+    }
+}
+
+/// Instances of a group: `IP:PORT` or `NAME:PORT`.
+pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Place>, String> {
+    let place = |text: String| {
+        text.parse()
+            .map_err(|_| format!("'{text}' is not IP:PORT or NAME:PORT"))
+    };
+    let places: Vec<Place> = texts(value)?.into_iter().map(place).collect::<Result<_, String>>()?;
+    match places.is_empty() {
+        true => Err("expected at least one instance, as \"IP:PORT\"".to_owned()),
+        false => Ok(places),
+    }
+}
+
+/// Nodes of a Redis Cluster: `IP:PORT`.
+pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
+    let address = |place: Place| match place.host {
+        Some(_) => Err(format!("'{place}' has a host name: write the IP address")),
+        None => Ok(place.address),
+    };
+    places(value)?.into_iter().map(address).collect()
+}
+
+/// The settings that the file may have, for "did you mean".
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    TABLE.iter().filter(|row| may_be_in_file(row)).map(|row| row.name)
+}
+
+/// The row of an option; `None` if it is no setting of groups.
+pub(super) fn row(option: &str) -> Option<&'static Row> {
+    settings::find(option.as_bytes())
+}
+
+/// Reads the value of a setting. Files with passwords are relative to `folder`.
+pub(super) fn read(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Vec<Setting>, String> {
+    if row.is_secret {
+        return secret(row, value, folder).map(|setting| vec![setting]);
+    }
+    if let Kind::Renamed = row.kind {
+        let DeValue::Table(names) = value else {
+            return Err("expected the new name of each command: { CONFIG = \"...\" }".to_owned());
+        };
+        let rename = |entry: super::table::Entry<'_>| {
+            let to = text(entry.value)
+                .filter(|to| !to.is_empty())
+                .ok_or("expected the name of a command")?;
+            let command = entry.name.to_owned();
+            Ok(Setting::RenameCommand { command, to })
+        };
+        return entries(names).into_iter().map(rename).collect();
+    }
+    let value = text(value).ok_or("expected a text or a number")?;
+    from_text(row, &value).map(|setting| vec![setting])
+}
+
+/// A setting with a single value, which is no secret.
+pub(super) fn from_text(row: &Row, value: &str) -> Result<Setting, String> {
+    let number = || value.parse::<u64>().map_err(|_| "expected a whole number".to_owned());
+    Ok(match &row.kind {
+        Kind::Ms { least, set } => match number()? {
+            ms if ms < *least => return Err(format!("the unit is milliseconds, and the least is {least}")),
+            ms => set(ms),
+        },
+        Kind::MsOrNever(set) if value.eq_ignore_ascii_case(settings::NEVER) => set(None),
+        Kind::MsOrNever(set) => set(Some(number().map_err(|why| format!("{why} or {}", settings::NEVER))?)),
+        Kind::Count(set) => {
+            let count = u32::try_from(number()?).ok().filter(|count| *count > 0);
+            set(count.ok_or("expected 1 or more")?)
+        }
+        Kind::Text(set) => set(value.to_owned()),
+        Kind::Choice(words) => {
+            let word = value.to_ascii_lowercase();
+            let chosen = words.iter().find(|(known, _)| *known == word);
+            let known: Vec<&str> = words.iter().map(|(known, _)| *known).collect();
+            let chosen = chosen.ok_or_else(|| format!("expected {}", known.join(" or ")))?;
+            chosen.1.clone()
+        }
+        Kind::Renamed | Kind::Program { .. } | Kind::Automatic => {
+            return Err("this cannot be in the file: SENTINEL SET group ...".to_owned());
+        }
+    })
+}
+
+/// A password stands in a file of its own.
+fn secret(row: &Row, value: &DeValue<'_>, folder: &Path) -> Result<Setting, String> {
+    let wrong = || "a password does not belong in this file: write { file = \"PATH\" }".to_owned();
+    let DeValue::Table(table) = value else {
+        return Err(wrong());
+    };
+    let entries = entries(table);
+    let [file] = entries.as_slice() else {
+        return Err(wrong());
+    };
+    let path = text(file.value).filter(|_| file.option == "file").ok_or_else(wrong)?;
+    let secret = Secret::read(&folder.join(path), row.name).map_err(|error| error.to_string())?;
+    let password = std::str::from_utf8(secret.bytes()).map_err(|_| "the password is not UTF-8".to_owned())?;
+    match &row.kind {
+        Kind::Text(set) => Ok(set(password.to_owned())),
+        _ => Err(wrong()),
+    }
+}

@@ -1,0 +1,412 @@
+//! `export --update`: changes values in the files of a fleet, so that they say what is there now. Comments, order and spelling
+//! stay.
+//!
+//! What does not live here: what the files have to say (`cfgserver_leader::fleet::known`).
+
+mod document;
+mod edit;
+mod save;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_leader::fleet::{Fleet, FleetGroup};
+use cfgserver_model::pools::{ClientRange, PoolConfig, PoolName, PoolServer};
+use cfgserver_model::{GroupName, OwnSettings, redis_settings};
+use document::Document;
+use edit::{Entry, arrange, arrange_sections, find, find_mut, keys, remove, set, set_places};
+pub use save::update_files;
+use toml_edit::Item;
+
+use super::read::{Parsed, SourceFile, parse};
+use super::table::option;
+use super::to_toml;
+use super::write::{
+    Inline, additions, client_values, joined_pools, joined_section, key as key_text, list as list_text, lists_section,
+    new_inline_groups, one_server, pool_values, quoted, redis_cluster_section, redis_cluster_values, redis_values,
+    settings_section, values,
+};
+
+/// The files that have to change, with their new content. `parsed` is what they say, `wanted` what they have to say.
+pub fn update(files: &[SourceFile], parsed: &Parsed, wanted: &Fleet) -> Result<Vec<SourceFile>, String> {
+    let mut documents = files.iter().map(Document::read).collect::<Result<Vec<_>, _>>()?;
+    let mut editor = Editor::new(&parsed.fleet, wanted);
+    documents.iter_mut().for_each(|document| editor.change(document));
+    editor.add(&mut documents);
+    let changed: Vec<SourceFile> = documents.into_iter().filter_map(Document::finish).collect();
+    match difference(files, &changed, wanted) {
+        None => Ok(changed),
+        Some(what) => Err(format!(
+            "the files cannot be changed in place ({what}): write a new one with cfgserver export --format toml"
+        )),
+    }
+}
+
+/// Reads the new files as `apply` will; returns what they would say else than wanted.
+fn difference(files: &[SourceFile], changed: &[SourceFile], wanted: &Fleet) -> Option<String> {
+    let new = |file: &SourceFile| changed.iter().find(|new| new.path == file.path).unwrap_or(file).clone();
+    let all: Vec<SourceFile> = files.iter().map(new).collect();
+    let result = match parse(&all) {
+        Ok(result) => result,
+        Err(faults) => return Some(faults.first().map(ToString::to_string).unwrap_or_default()),
+    };
+    let (result, wanted) = (to_toml(&result.fleet), to_toml(wanted));
+    let mut lines = result.lines().zip(wanted.lines());
+    match lines.find(|(result, wanted)| result != wanted) {
+        Some((_, wanted)) => Some(wanted.trim().to_owned()),
+        None => (result.len() != wanted.len()).then(|| "a part is missing".to_owned()),
+    }
+}
+
+/// Zones with their networks, or regions with their zones.
+type Lists = BTreeMap<String, Vec<String>>;
+
+struct Editor<'a> {
+    file: &'a Fleet,
+    wanted: &'a Fleet,
+    /// New groups that stand with their server.
+    inline: Inline<'a>,
+    /// Sections of the whole fleet that a file has: what is new there is added to the first one.
+    seen: BTreeSet<&'static str>,
+    /// Groups with a section of their own.
+    sections: BTreeSet<GroupName>,
+}
+
+impl<'a> Editor<'a> {
+    fn new(file: &'a Fleet, wanted: &'a Fleet) -> Self {
+        Self {
+            file,
+            wanted,
+            inline: new_inline_groups(wanted, file),
+            seen: BTreeSet::new(),
+            sections: BTreeSet::new(),
+        }
+    }
+
+    fn change(&mut self, document: &mut Document) {
+        let mut gone = Vec::new();
+        for key in keys(document.toml.as_table()) {
+            let Some(section) = document.toml.get_mut(&key) else {
+                continue;
+            };
+            match option(&key).as_str() {
+                "zones" => self.lists("zones", section, &self.file.zones, &self.wanted.zones),
+                "regions" => self.lists("regions", section, &self.file.regions, &self.wanted.regions),
+                "defaults" => {
+                    let is_first = self.seen.insert("defaults");
+                    own(section, &self.file.defaults, &self.wanted.defaults, is_first);
+                }
+                "pools" => gone.extend(self.pools(section).into_iter().map(|pool| (key.clone(), pool))),
+                "groups" => gone.extend(self.groups(section).into_iter().map(|group| (key.clone(), group))),
+                "redis-clusters" => {
+                    gone.extend(self.redis_clusters(section).into_iter().map(|name| (key.clone(), name)))
+                }
+                "joined" => gone.extend(self.joined(section).into_iter().map(|name| (key.clone(), name))),
+                _ => {}
+            }
+        }
+        for (section, part) in gone {
+            document.remove(&section, &part);
+        }
+    }
+
+    /// Adds what no file has: new pools and groups, and first settings.
+    fn add(&self, documents: &mut [Document]) {
+        let place = |section: &str| documents.iter().rposition(|document| document.has(section));
+        let (pools, groups) = (place("pools"), place("groups"));
+        let mut add = |place: Option<usize>, text: &str| {
+            if let Some(document) = documents.get_mut(place.unwrap_or_default()) {
+                document.added += text;
+            }
+        };
+        if !self.seen.contains("defaults") {
+            add(None, &settings_section("defaults", &self.wanted.defaults));
+        }
+        for (section, lists) in [("zones", &self.wanted.zones), ("regions", &self.wanted.regions)] {
+            if !self.seen.contains(section) {
+                add(None, &lists_section(section, lists));
+            }
+        }
+        let (new_pools, new_groups) = additions(self.wanted, self.file, &self.inline);
+        add(pools.or(groups), &new_pools);
+        add(groups.or(pools), &new_groups);
+        let clusters = self.wanted.redis_clusters.iter();
+        for (name, config) in clusters.filter(|(name, _)| !self.file.redis_clusters.contains_key(*name)) {
+            add(None, &redis_cluster_section(name, config));
+        }
+        for (name, pools) in self
+            .wanted
+            .joined
+            .iter()
+            .filter(|(name, _)| !self.file.joined.contains_key(*name))
+        {
+            add(None, &joined_section(name, pools));
+        }
+        // Their instances stand with a server, and now they have settings of their own.
+        for (name, group) in &self.wanted.groups {
+            let known = self.file.groups.get(name).filter(|_| !self.sections.contains(name));
+            if known.is_some_and(|known| known.own != group.own) {
+                let section = format!("groups.{}", key_text(name.as_str()));
+                add(groups.or(pools), &settings_section(&section, &group.own));
+            }
+        }
+    }
+
+    /// Zones and regions.
+    fn lists(&mut self, name: &'static str, section: &mut Item, file: &Lists, wanted: &Lists) {
+        let is_first = self.seen.insert(name);
+        let [file, wanted] = [file, wanted].map(|lists| {
+            let texts = lists.iter().map(|(name, list)| (name.clone(), list_text(list)));
+            texts.collect()
+        });
+        change(section, &file, &wanted, is_first);
+    }
+
+    /// Answers which pools are gone.
+    fn pools(&self, section: &mut Item) -> Vec<String> {
+        self.parts(section, |editor, key, pool| {
+            let name = PoolName::new(key.trim()).ok()?;
+            let (file, wanted) = (editor.file.pools.get(&name)?, editor.wanted.pools.get(&name)?);
+            let none = OwnSettings::default();
+            let settings = |fleet: &'a Fleet| fleet.pool_settings.get(&name);
+            own(
+                pool,
+                settings(editor.file).unwrap_or(&none),
+                settings(editor.wanted).unwrap_or(&none),
+                true,
+            );
+            change(pool, &pool_values(file).collect(), &pool_values(wanted).collect(), true);
+            clients(pool, file, wanted);
+            editor.servers(pool, &name, file, wanted);
+            Some(())
+        })
+    }
+
+    /// Answers which groups are gone.
+    fn groups(&mut self, section: &mut Item) -> Vec<String> {
+        let names = section.as_table_like().map(keys).unwrap_or_default();
+        self.sections
+            .extend(names.iter().filter_map(|name| GroupName::new(name.trim()).ok()));
+        self.parts(section, |editor, key, group| {
+            let name = GroupName::new(key.trim()).ok()?;
+            let (file, wanted) = (editor.file.groups.get(&name)?, editor.wanted.groups.get(&name)?);
+            own(group, &file.own, &wanted.own, true);
+            instances(group, file, wanted);
+            Some(())
+        })
+    }
+
+    /// Answers which Redis Clusters are gone.
+    fn redis_clusters(&self, section: &mut Item) -> Vec<String> {
+        self.parts(section, |editor, key, cluster| {
+            let [file, wanted] = [editor.file, editor.wanted].map(|fleet| fleet.redis_clusters.get(key.trim()));
+            let (file, wanted) = file.zip(wanted)?;
+            own(
+                cluster,
+                &file.settings.clone().into(),
+                &wanted.settings.clone().into(),
+                true,
+            );
+            change(
+                cluster,
+                &redis_cluster_values(file).collect(),
+                &redis_cluster_values(wanted).collect(),
+                true,
+            );
+            Some(())
+        })
+    }
+
+    /// Answers which pools are joined no longer.
+    fn joined(&self, section: &mut Item) -> Vec<String> {
+        self.parts(section, |editor, key, joined| {
+            let values = |fleet: &Fleet| Some([("pools", joined_pools(fleet.joined.get(key.trim())?))].into());
+            change(joined, &values(editor.file)?, &values(editor.wanted)?, true);
+            Some(())
+        })
+    }
+
+    /// Changes the parts of a section; answers the keys of those for which `change` finds nothing wanted.
+    fn parts(&self, section: &mut Item, change: impl Fn(&Self, &str, &mut Item) -> Option<()>) -> Vec<String> {
+        let Some(section) = section.as_table_like_mut() else {
+            return Vec::new();
+        };
+        let mut gone = Vec::new();
+        for key in keys(section) {
+            let part = section.get_mut(&key);
+            if part.is_some_and(|part| change(self, &key, part).is_none()) {
+                gone.push(key);
+            }
+        }
+        gone
+    }
+
+    fn servers(&self, pool: &mut Item, name: &PoolName, file: &PoolConfig, wanted: &PoolConfig) {
+        let Some(servers) = find_mut(pool, "servers") else {
+            let servers = wanted
+                .servers
+                .iter()
+                .map(|server| format!("  {},\n", self.new_server(wanted, server)));
+            let servers: String = servers.collect();
+            if !servers.is_empty() {
+                set(pool, "servers", &format!("[\n{servers}]"));
+            }
+            return;
+        };
+        let order =
+            wanted.servers.iter().map(
+                |server| match file.servers.iter().position(|known| known.name == server.name) {
+                    Some(at) => Entry::Known(at),
+                    None => Entry::New(self.new_server(wanted, server).parse().unwrap_or_else(|_| "".into())),
+                },
+            );
+        let order: Vec<Entry> = order.collect();
+        let change = |at: usize, item: &mut Item| {
+            let known = &file.servers[at];
+            if let Some(server) = wanted.servers.iter().find(|server| server.name == known.name) {
+                self.server(item, name, known, server);
+                let [was, is] = [file, wanted].map(|pool| pool.parts.get(&known.name));
+                match is {
+                    _ if was == is => {}
+                    Some(whole) => set(item, "part-of", &quoted(whole.as_str())),
+                    None => remove(item, "part-of"),
+                }
+            }
+        };
+        match servers {
+            Item::ArrayOfTables(sections) if sections.len() == file.servers.len() => {
+                for (at, section) in sections.iter_mut().enumerate() {
+                    let mut item = Item::Table(std::mem::take(section));
+                    change(at, &mut item);
+                    *section = item.into_table().unwrap_or_default();
+                }
+                arrange_sections(sections, order);
+            }
+            Item::Value(toml_edit::Value::Array(list)) if list.len() == file.servers.len() => {
+                for at in 0..list.len() {
+                    if let Some(value) = list.get_mut(at) {
+                        let mut item = Item::Value(std::mem::replace(value, false.into()));
+                        change(at, &mut item);
+                        *value = item.into_value().unwrap_or_else(|_| false.into());
+                    }
+                }
+                arrange(list, order);
+            }
+            _ => {}
+        }
+    }
+
+    fn server(&self, item: &mut Item, pool: &PoolName, file: &PoolServer, wanted: &PoolServer) {
+        if file.weight != wanted.weight {
+            set(item, "weight", &wanted.weight.to_string());
+        }
+        if file.group != wanted.group {
+            remove(item, "instances");
+            match pool.group_of(&wanted.name).as_ref() == Ok(&wanted.group) {
+                true => remove(item, "group"),
+                false => set(item, "group", &quoted(wanted.group.as_str())),
+            }
+        } else if let (Some(file), Some(wanted)) =
+            (self.file.groups.get(&file.group), self.wanted.groups.get(&file.group))
+        {
+            instances(item, file, wanted);
+        }
+    }
+
+    fn new_server(&self, pool: &PoolConfig, server: &PoolServer) -> String {
+        let group = self.inline.get(&server.group).copied();
+        one_server(server, pool.parts.get(&server.name), group)
+    }
+}
+
+/// Changes the instances where they stand: in the section of a group, or with a server.
+fn instances(item: &mut Item, file: &FleetGroup, wanted: &FleetGroup) {
+    if file.places() == wanted.places() {
+        return;
+    }
+    if let Some(list) = find_mut(item, "instances") {
+        set_places(list, &wanted.places());
+    }
+}
+
+/// Changes the settings of groups and of Redis in a section. New ones are only added if `may_add`.
+fn own(section: &mut Item, file: &OwnSettings, wanted: &OwnSettings, may_add: bool) {
+    change(section, &values(file), &values(wanted), may_add);
+    // A setting may stand there under its old name.
+    let is_it = |key: &str, name: &str| redis_settings::find(&option(key)).is_some_and(|row| row.name == name);
+    part(
+        section,
+        "redis",
+        redis_values(file),
+        redis_values(wanted),
+        may_add,
+        is_it,
+    );
+}
+
+fn clients(pool: &mut Item, file: &PoolConfig, wanted: &PoolConfig) {
+    if wanted.clients.is_empty() {
+        return remove(pool, "clients");
+    }
+    let is_it = |key: &str, range: &str| {
+        key.trim()
+            .parse::<ClientRange>()
+            .is_ok_and(|key| key.to_string() == range)
+    };
+    part(pool, "clients", client_values(file), client_values(wanted), true, is_it);
+}
+
+/// Changes a section below another one, or `{ ... }`. `is_it`: whether a key of the file means this entry.
+fn part(
+    section: &mut Item,
+    name: &str,
+    file: Vec<(String, String)>,
+    wanted: Vec<(String, String)>,
+    may_add: bool,
+    is_it: impl Fn(&str, &str) -> bool,
+) {
+    if file == wanted {
+        return;
+    }
+    let is_inline = section.is_inline_table();
+    let Some(table) = section.as_table_like_mut() else {
+        return;
+    };
+    let key = find(table, name);
+    if key.is_none() && may_add {
+        let new = match is_inline {
+            true => Item::Value(toml_edit::InlineTable::new().into()),
+            false => toml_edit::table(),
+        };
+        table.insert(name, new);
+    }
+    let key = key.unwrap_or_else(|| name.to_owned());
+    if let Some(part) = table.get_mut(&key) {
+        let known = part.as_table_like().map(keys).unwrap_or_default();
+        let spelled = |name: String| known.iter().find(|key| is_it(key, &name)).cloned().unwrap_or(name);
+        let values = |of: Vec<(String, String)>| -> BTreeMap<String, String> {
+            of.into_iter().map(|(name, value)| (spelled(name), value)).collect()
+        };
+        change(part, &values(file), &values(wanted), may_add);
+    }
+}
+
+/// Gives options of a section new values, where they differ.
+fn change<K: Ord + AsRef<str>>(
+    section: &mut Item,
+    file: &BTreeMap<K, String>,
+    wanted: &BTreeMap<K, String>,
+    may_add: bool,
+) {
+    let names: BTreeSet<&K> = file.keys().chain(wanted.keys()).collect();
+    for key in names {
+        let name = key.as_ref();
+        let has = section.as_table_like().is_some_and(|table| find(table, name).is_some());
+        match (file.get(key), wanted.get(key)) {
+            (known, value) if known == value => {}
+            (None, Some(value)) if may_add => set(section, name, value),
+            (Some(_), Some(value)) if has => set(section, name, value),
+            (Some(_), None) => remove(section, name),
+            _ => {}
+        }
+    }
+}

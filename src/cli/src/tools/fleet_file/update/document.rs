@@ -1,0 +1,139 @@
+//! A file of a fleet that is edited: its text, and the form in which it was saved.
+
+use std::path::PathBuf;
+
+use cfgserver_agent::proxy_file::encoding::{Encoding, decode};
+use toml_edit::{DocumentMut, Table};
+
+use super::super::read::SourceFile;
+use super::edit::{find, of_others, remove_key, visit};
+
+const MARK: char = '\u{feff}';
+
+/// A file whose values can be changed.
+pub(super) struct Document {
+    path: PathBuf,
+    form: Form,
+    /// As it was before any change.
+    text: String,
+    pub(super) toml: DocumentMut,
+    /// New sections, for the end of the file.
+    pub(super) added: String,
+}
+
+/// What a text does not tell.
+struct Form {
+    encoding: Encoding,
+    has_mark: bool,
+    line_end: &'static str,
+    ends_with_line_end: bool,
+}
+
+impl Document {
+    /// Reads a file; the error says why it cannot be changed.
+    pub(super) fn read(file: &SourceFile) -> Result<Self, String> {
+        let fault = |fault: String| format!("{}: {fault}", file.path.display());
+        let (text, encoding) = decode(&file.content).map_err(|error| fault(error.to_string()))?;
+        let unmarked = text.strip_prefix(MARK);
+        let count = |part: &str| text.matches(part).count();
+        let line_end = match (count("\r\n"), count("\n"), count("\r")) {
+            (0, 0, 1..) => "\r",
+            (both, all, _) if 2 * both > all => "\r\n",
+            _ => "\n",
+        };
+        let form = Form {
+            encoding,
+            has_mark: unmarked.is_some(),
+            line_end,
+            ends_with_line_end: text.is_empty() || text.ends_with(['\n', '\r']),
+        };
+        let text = unmarked.unwrap_or(&text).replace("\r\n", "\n").replace('\r', "\n");
+        let toml = text
+            .parse::<DocumentMut>()
+            .map_err(|error| fault(error.message().to_owned()))?;
+        Ok(Self {
+            path: file.path.clone(),
+            form,
+            text: toml.to_string(),
+            toml,
+            added: String::new(),
+        })
+    }
+
+    /// Whether the file has a section of this name, such as `pools`.
+    pub(super) fn has(&self, section: &str) -> bool {
+        find(self.toml.as_table(), section).is_some()
+    }
+
+    /// Removes a part of a section. Comments above it that an empty line separates from it stay.
+    pub(super) fn remove(&mut self, section: &str, key: &str) {
+        let Some(section) = self.toml.as_table_mut().get_mut(section) else {
+            return;
+        };
+        let part = section.as_table_like().and_then(|table| table.get(key));
+        if part.is_some_and(toml_edit::Item::is_value) {
+            return remove_key(section, key);
+        }
+        let removed = section.as_table_like_mut().and_then(|table| table.remove(key));
+        let Some(toml_edit::Item::Table(mut table)) = removed else {
+            return;
+        };
+        // Sections below it, such as [groups.NAME.redis], may stand before it, and have comments above them, too.
+        let mut parts: Vec<(isize, String)> = Vec::new();
+        visit(&mut table, &mut |part: &mut Table| {
+            let above = part.decor().prefix().and_then(|prefix| prefix.as_str());
+            let others = of_others(above.unwrap_or_default());
+            parts.extend(part.position().map(|at| (at, others.to_owned())));
+        });
+        parts.sort();
+        let others: String = parts.iter().map(|(_, others)| others.as_str()).collect();
+        let Some((at, _)) = parts.first().filter(|_| !others.is_empty()) else {
+            return;
+        };
+        let mut next: Option<isize> = None;
+        visit(self.toml.as_table_mut(), &mut |table: &mut Table| {
+            let position = table.position().filter(|position| position > at);
+            next = next.into_iter().chain(position).min();
+        });
+        let Some(next) = next else {
+            let trailing = self.toml.trailing().as_str().unwrap_or_default();
+            let trailing = format!("{others}{trailing}");
+            return self.toml.set_trailing(trailing);
+        };
+        visit(self.toml.as_table_mut(), &mut |table: &mut Table| {
+            if table.position() == Some(next) {
+                let decor = table.decor_mut();
+                let above = decor.prefix().and_then(|prefix| prefix.as_str()).unwrap_or_default();
+                let above = format!("{others}{above}");
+                decor.set_prefix(above);
+            }
+        });
+    }
+
+    /// The file with its new content, in the form of the old one; `None` if nothing has changed.
+    pub(super) fn finish(self) -> Option<SourceFile> {
+        let mut text = self.toml.to_string();
+        if text == self.text && self.added.is_empty() {
+            return None;
+        }
+        if !text.is_empty() && !text.ends_with('\n') {
+            text.push('\n');
+        }
+        let added = match text.is_empty() {
+            true => self.added.trim_start(),
+            false => &self.added,
+        };
+        text += added;
+        if !self.form.ends_with_line_end {
+            text.truncate(text.trim_end_matches('\n').len());
+        }
+        let mut text = text.replace('\n', self.form.line_end);
+        if self.form.has_mark {
+            text.insert(0, MARK);
+        }
+        Some(SourceFile {
+            path: self.path,
+            content: self.form.encoding.encode(&text),
+        })
+    }
+}

@@ -1,0 +1,71 @@
+//! Carries out `export --update`: asks a node, and replaces the files that have to change.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail};
+use cfgserver_client::ask::{DONE, FAILED, Node, block_on};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::pending_file::PendingFile;
+use cfgserver_client::terminal::say;
+use cfgserver_leader::fleet::KnownFleet;
+
+use super::super::SourceFile;
+use super::super::options::names;
+use super::super::run::{read_fleet, read_sources};
+use super::update;
+use crate::tools::fleet_file::FleetRequests;
+
+/// Changes the files of a fleet. Returns the exit code.
+pub fn update_files(files: &[PathBuf], nodes: &Nodes) -> anyhow::Result<u8> {
+    let sources = read_sources(files)?;
+    let Some(parsed) = read_fleet(&sources) else {
+        return Ok(FAILED);
+    };
+    let (place, known) = block_on(async {
+        let mut node = Node::meet(nodes).await?;
+        // With what the last `apply` wanted.
+        let known: KnownFleet = node.fleet(&["CFG", "FLEET", "APPLIED"]).await?;
+        Ok((node.place, known))
+    })?;
+    let names = names(files);
+    let cluster = known.present.cluster.as_deref().unwrap_or_default();
+    if let Some(other) = parsed.fleet.cluster.as_deref().filter(|id| !cluster.starts_with(id)) {
+        bail!("{names} is for cluster {other}, and {place} belongs to {cluster}.\nNothing was done.");
+    }
+    let changed = update(&sources, &parsed, &known.wanted(&parsed.fleet)).map_err(anyhow::Error::msg)?;
+    save(&sources, &changed)?;
+    for file in &changed {
+        say(&format!("{} was changed.\n", file.path.display()));
+    }
+    match (changed.is_empty(), known.has_edits(&parsed.fleet)) {
+        (true, false) => say(&format!("{names} says what is there: nothing was changed.\n")),
+        (true, true) => say("Nothing was changed.\n"),
+        (false, _) => {}
+    }
+    if known.has_edits(&parsed.fleet) {
+        nodes.say(&format!(
+            "Edits that are not applied yet stay: cfgserver plan {names}\n"
+        ));
+    }
+    Ok(DONE)
+}
+
+/// Replaces all files, once each new one is on the disk.
+fn save(sources: &[SourceFile], changed: &[SourceFile]) -> anyhow::Result<()> {
+    let mut pending = Vec::new();
+    for file in changed {
+        let new = PendingFile::write(&file.path, &file.content, &file.path);
+        pending.push(new.with_context(|| format!("cannot write {}", file.path.display()))?);
+    }
+    for source in sources {
+        if fs::read(&source.path).ok().as_ref() != Some(&source.content) {
+            bail!("{} was changed meanwhile: run this again", source.path.display());
+        }
+    }
+    for (file, pending) in changed.iter().zip(pending) {
+        let cannot = || format!("cannot replace {}", file.path.display());
+        pending.install().with_context(cannot)?;
+    }
+    Ok(())
+}

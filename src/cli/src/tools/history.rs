@@ -1,0 +1,78 @@
+//! `cfgserver history`: who changed what, when and why, and how long each change of a primary took.
+//!
+//! What does not live here: the lines that people read. The node makes them.
+
+use anyhow::bail;
+use cfgserver_client::ask::{DONE, block_on};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::terminal::say_plainly;
+use cfgserver_model::Revision;
+use cfgserver_model::resp::Reply;
+use clap::Args;
+
+pub const HELP: &str = "\
+Examples:
+  cfgserver history                       # the last changes, the latest at the end
+  cfgserver history orders-17             # those of a group, a pool or a user
+  cfgserver history node-3                # those of a node
+  cfgserver history cluster               # zones, and settings that all nodes share
+  cfgserver history --before 48211        # earlier ones
+
+Exit codes: 0 printed, 1 refused or no node answered, 64 invalid command line.";
+
+#[derive(Debug, Args)]
+pub struct HistoryOptions {
+    /// Only changes of this group, pool, user or node, of defaults, or of cluster
+    #[arg(value_name = "OBJECT")]
+    object: Option<String>,
+    /// Number of changes [default: 20]
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Only changes before this revision
+    #[arg(long, value_name = "REVISION")]
+    before: Option<Revision>,
+    /// Show every name and every value
+    #[arg(long)]
+    full: bool,
+    /// Print the changes as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// Asks a node, and prints its reply; returns the exit code.
+pub fn run(options: &HistoryOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+    let words = request(options);
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    match block_on(nodes.ask(&words))? {
+        Ok(reply) => {
+            say_plainly(&text(&reply)?);
+            Ok(DONE)
+        }
+        Err(refusal) => Ok(nodes.refused(&refusal)),
+    }
+}
+
+fn request(options: &HistoryOptions) -> Vec<String> {
+    let mut words = vec!["CFG".to_owned(), "HISTORY".to_owned()];
+    words.extend(options.object.clone());
+    for (option, value) in [("COUNT", options.count), ("BEFORE", options.before)] {
+        if let Some(value) = value {
+            words.extend([option.to_owned(), value.to_string()]);
+        }
+    }
+    words.extend(options.full.then(|| "FULL".to_owned()));
+    words.extend(options.json.then(|| "JSON".to_owned()));
+    words
+}
+
+fn text(reply: &Reply) -> anyhow::Result<String> {
+    Ok(match reply {
+        Reply::Array(lines) if lines.is_empty() => "No change is recorded.\n".to_owned(),
+        Reply::Array(lines) => {
+            let lines = lines.iter().filter_map(Reply::as_text);
+            lines.map(|line| format!("{line}\n")).collect()
+        }
+        Reply::Bulk(_) => format!("{}\n", reply.as_text().unwrap_or_default()),
+        _ => bail!("its reply makes no sense"),
+    })
+}

@@ -1,0 +1,38 @@
+//! Moving over from Redis Sentinel: what it says, against what the cluster has, and what there is to do.
+//!
+//! ```text
+//! sentinel.conf               conf          --> Source       \
+//! replies of a live Sentinel  live          --> Source        > plan --> Plan --> text for people, requests for a node
+//! replies of a node           cluster_state --> ClusterState /
+//! ```
+//!
+//! The same input gives the same plan, and a plan that was carried out plans nothing.
+//! Only `run`, `sentinel_files`, `tls_only` and `watching` open files and connections.
+
+mod cluster_state;
+mod conf;
+mod directive;
+mod group;
+mod live;
+mod options;
+mod plan;
+mod run;
+mod sentinel_files;
+mod show;
+mod source;
+#[cfg(test)]
+mod tests;
+mod tls_only;
+mod users;
+mod watching;
+
+pub use cfgserver_client::replies::ReplyError;
+pub use cluster_state::{ClusterState, Standing, export, export_users};
+pub use conf::{Conf, Included, Open, parse_conf, read_conf};
+pub use live::read_masters;
+pub use options::{FoundUsers, Import, ImportOptions, Origin, Remote, Secrets};
+pub use plan::{GroupPlan, ImportChange, ImportPlan, NewGroup, SettingChange};
+pub use run::{print_groups, run};
+pub(super) use sentinel_files::read as read_sentinel_conf;
+pub use source::{ConfError, DirectivePlace, Note, RefusedGroup, Source, Spot, Value, WantedGroups};
+pub use users::{UserChange, UserPlan, WantedUsers, leave_open, read_users};

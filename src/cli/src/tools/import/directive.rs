@@ -1,0 +1,340 @@
+//! The directives of Sentinel, and the values that stand behind them.
+//!
+//! The directives of redis.conf that stand in a sentinel.conf: which of them mean something here, and which nothing.
+
+use std::ops::RangeInclusive;
+
+use cfgserver_model::settings::{self, InSentinel, Kind, Row};
+use cfgserver_model::text::has_placeholder;
+use cfgserver_model::{GroupName, redis_settings};
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Directive {
+    Monitor,
+    /// About a group that a `monitor` line introduces.
+    OfGroup(GroupDirective),
+    MyId,
+    CurrentEpoch,
+    Global(&'static str, &'static str),
+    YesNo(&'static str, &'static str),
+    Elsewhere,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum GroupDirective {
+    /// A setting that the cluster has, too.
+    Setting(&'static Row),
+    /// Sentinel's own book-keeping.
+    Epoch(&'static str),
+    KnownReplica,
+    KnownSentinel,
+}
+
+const NAMES_TAKEN: &str = "is set with the first group that has a host name";
+const NAMES_TOLD: &str = "holds in the whole cluster, for its clients of today too: set it with SENTINEL CONFIG SET";
+const OWN_PLACE: &str = "tell each node its own with SENTINEL CONFIG SET";
+const OWN_SECRET: &str = "the nodes have --cluster-secret-file for this";
+const SCRIPTS: &str = "cfgserver serve has --deny-scripts-reconfig for this";
+
+/// What a directive is, by its name in lower case, and how many words it takes.
+pub(super) fn directive(name: &[u8]) -> Option<(Directive, RangeInclusive<usize>)> {
+    use Directive::{CurrentEpoch, Elsewhere, Global, Monitor, MyId, OfGroup, YesNo};
+    use GroupDirective::{Epoch, KnownReplica, KnownSentinel, Setting};
+    Some(match name {
+        b"monitor" => (Monitor, 4..=4),
+        b"config-epoch" => (OfGroup(Epoch("config-epoch")), 2..=2),
+        b"leader-epoch" => (OfGroup(Epoch("leader-epoch")), 2..=2),
+        b"known-replica" | b"known-slave" => (OfGroup(KnownReplica), 3..=3),
+        b"known-sentinel" => (OfGroup(KnownSentinel), 3..=4),
+        b"myid" => (MyId, 1..=1),
+        b"current-epoch" => (CurrentEpoch, 1..=1),
+        b"announce-ip" => (Global("announce-ip", OWN_PLACE), 1..=1),
+        b"announce-port" => (Global("announce-port", OWN_PLACE), 1..=1),
+        b"sentinel-user" => (Global("sentinel-user", OWN_SECRET), 1..=1),
+        b"sentinel-pass" => (Global("sentinel-pass", OWN_SECRET), 1..=1),
+        b"deny-scripts-reconfig" => (YesNo("deny-scripts-reconfig", SCRIPTS), 1..=1),
+        b"resolve-hostnames" => (YesNo("resolve-hostnames", NAMES_TAKEN), 1..=1),
+        b"announce-hostnames" => (YesNo("announce-hostnames", NAMES_TOLD), 1..=1),
+        b"state-config-file" => (Elsewhere, 1..=1),
+        _ => {
+            let row = settings::find(name)?;
+            let words = match row.in_sentinel {
+                InSentinel::Unknown | InSentinel::Monitor => return None,
+                InSentinel::Number | InSentinel::Text | InSentinel::HiddenText => 2..=2,
+                InSentinel::Renamed => 3..=3,
+            };
+            (OfGroup(Setting(row)), words)
+        }
+    })
+}
+
+/// The settings that every Sentinel has as numbers, by their names.
+pub(super) fn numbers() -> Vec<&'static Row> {
+    let rows = settings::TABLE.iter().copied();
+    let mut numbers: Vec<_> = rows.filter(|row| row.in_sentinel == InSentinel::Number).collect();
+    numbers.sort_by_key(|row| row.name);
+    numbers
+}
+
+/// The least that a Sentinel takes.
+pub(super) fn least(row: &Row) -> i64 {
+    match row.kind {
+        Kind::Ms { least: 1.., .. } => 1,
+        _ => 0,
+    }
+}
+
+pub(super) fn group_name(word: &[u8]) -> Result<GroupName, String> {
+    let name = GroupName::new(word).map_err(|error| error.to_string())?;
+    match has_placeholder(name.as_str()) {
+        true => Err("this is no name of a group".to_owned()),
+        false => Ok(name),
+    }
+}
+
+/// A value as text. One that nothing has filled in is refused: as a password it would be a wrong one.
+pub(super) fn word<'a>(word: &'a [u8], directive: &str) -> Result<&'a str, String> {
+    let text = std::str::from_utf8(word).map_err(|_| format!("{directive}: this is no UTF-8"))?;
+    if text.bytes().any(|byte| byte.is_ascii_control()) {
+        return Err(format!("{directive}: control characters are not taken over"));
+    }
+    let whole = text.starts_with(['$', '{', '<']) && text.ends_with(['}', '>']);
+    match whole && has_placeholder(text) {
+        true => Err(format!("{directive}: this is no value")),
+        false => Ok(text),
+    }
+}
+
+pub(super) fn number(word: &[u8], directive: &str, least: i64) -> Result<i64, String> {
+    let text = std::str::from_utf8(word).ok().filter(|text| !text.starts_with('+'));
+    match text.and_then(|text| text.parse::<i64>().ok()) {
+        Some(number) if number >= least => Ok(number),
+        Some(_) => Err(format!("{directive}: must be {least} or more")),
+        None => Err(format!("{directive}: this is no number")),
+    }
+}
+
+const LISTEN: &str = "cfgserver serve has --listen for this";
+const LOG: &str = "a node logs to standard error: let the service manager keep it";
+const PROCESS: &str = "a node stays in the foreground: let the service manager run it";
+const TLS: &str = "cfgserver serve has options of its own for TLS (--tls-cert-file)";
+const SLOW: &str = "cfgserver serve has --subscriber-queue-bytes for slow subscribers";
+const IGNORED: &str = "ignored, it means nothing to a node";
+
+const MEANS: &[(&str, &str)] = &[
+    ("bind", LISTEN),
+    ("client-output-buffer-limit", SLOW),
+    ("daemonize", PROCESS),
+    ("dir", "cfgserver serve has --data-dir for this"),
+    ("logfile", LOG),
+    ("log-format", "cfgserver serve has --log-format for this"),
+    ("loglevel", "cfgserver serve has --log-level for this"),
+    ("maxclients", "cfgserver serve has --connections-max for this"),
+    ("pidfile", PROCESS),
+    ("port", LISTEN),
+    ("supervised", PROCESS),
+    ("syslog-enabled", LOG),
+    ("syslog-facility", LOG),
+    ("syslog-ident", LOG),
+];
+
+/// Users and their passwords.
+const TAKEN: &[&str] = &["aclfile", "requirepass", "user"];
+
+const OF_TLS: &[&str] = &[
+    "tls-auth-clients",
+    "tls-auth-clients-user",
+    "tls-auto-reload-interval",
+    "tls-ca-cert-dir",
+    "tls-ca-cert-file",
+    "tls-cert-file",
+    "tls-ciphers",
+    "tls-ciphersuites",
+    "tls-client-cert-file",
+    "tls-client-key-file",
+    "tls-client-key-file-pass",
+    "tls-cluster",
+    "tls-dh-params-file",
+    "tls-key-file",
+    "tls-key-file-pass",
+    "tls-port",
+    "tls-prefer-server-ciphers",
+    "tls-protocols",
+    "tls-replication",
+    "tls-session-cache-size",
+    "tls-session-cache-timeout",
+    "tls-session-caching",
+];
+
+/// The rest of what Redis from 2.6 to 8 and Valkey up to 9 know, besides the tables of `cfgserver_model::redis_settings`.
+const NOTHING: &[&str] = &[
+    "acl-pubsub-default",
+    "always-show-logo",
+    "aof-disable-auto-gc",
+    "aof-rewrite-cpulist",
+    "aof-timestamp-enabled",
+    "appendonly",
+    "availability-zone",
+    "bgsave-cpulist",
+    "bio-cpulist",
+    "client-default-resp",
+    "cluster-allow-pubsubshard-when-down",
+    "cluster-allow-reads-when-down",
+    "cluster-allow-replica-migration",
+    "cluster-announce-client-ipv4",
+    "cluster-announce-client-ipv6",
+    "cluster-announce-human-nodename",
+    "cluster-blacklist-ttl",
+    "cluster-enabled",
+    "cluster-link-sendbuf-limit",
+    "cluster-migration-barrier",
+    "cluster-node-timeout",
+    "cluster-ping-interval",
+    "cluster-preferred-endpoint-type",
+    "cluster-replica-no-failover",
+    "cluster-replica-validity-factor",
+    "cluster-require-full-coverage",
+    "cluster-slave-no-failover",
+    "cluster-slave-validity-factor",
+    "cluster-slot-stats-enabled",
+    "commandlog-execution-slower-than",
+    "commandlog-large-reply-max-len",
+    "commandlog-large-request-max-len",
+    "commandlog-reply-larger-than",
+    "commandlog-request-larger-than",
+    "commandlog-slow-execution-max-len",
+    "crash-log-enabled",
+    "crash-memcheck-enabled",
+    "databases",
+    "debug-context",
+    "disable-thp",
+    "dual-channel-replication-enabled",
+    "enable-debug-assert",
+    "enable-debug-command",
+    "enable-module-command",
+    "enable-protected-configs",
+    "events-per-io-thread",
+    "extended-redis-compatibility",
+    "gopher-enabled",
+    "hide-user-data-from-log",
+    "ignore-warnings",
+    "import-mode",
+    "io-threads",
+    "io-threads-always-active",
+    "io-threads-do-reads",
+    "key-load-delay",
+    "latency-tracking-info-percentiles",
+    "list-max-ziplist-entries",
+    "list-max-ziplist-value",
+    "loading-process-events-interval-bytes",
+    "loadmodule",
+    "locale-collate",
+    "log-timestamp-format",
+    "lua-enable-insecure-api",
+    "lua-replicate-commands",
+    "masterauth",
+    "masteruser",
+    "max-new-connections-per-cycle",
+    "max-new-tls-connections-per-cycle",
+    "mptcp",
+    "oom-score-adj",
+    "oom-score-adj-values",
+    "prefetch-batch-max-size",
+    "primaryauth",
+    "primaryuser",
+    "propagation-error-behavior",
+    "protected-mode",
+    "rdb-del-sync-files",
+    "rdb-key-save-delay",
+    "rdb-version-check",
+    "rdbchecksum",
+    "rdma-bind",
+    "rdma-completion-vector",
+    "rdma-port",
+    "rdma-rx-size",
+    "rename-command",
+    "repl-diskless-sync-period",
+    "repl-mptcp",
+    "repl-rdb-channel",
+    "replica-announced",
+    "replica-full-sync-buffer-limit",
+    "replica-ignore-disk-write-errors",
+    "replica-priority",
+    "replica-read-only",
+    "req-res-logfile",
+    "sanitize-dump-payload",
+    "server-cpulist",
+    "set-max-listpack-entries",
+    "set-max-listpack-value",
+    "set-proc-title",
+    "shutdown-on-sigint",
+    "shutdown-on-sigterm",
+    "slave-announced",
+    "slave-priority",
+    "slave-read-only",
+    "slot-migration-max-failover-repl-bytes",
+    "socket-mark-id",
+    "tcp-backlog",
+    "unixsocketgroup",
+    "unixsocketperm",
+    "use-exit-on-panic",
+    "watchdog-period",
+];
+
+/// How many words may stand behind a directive. Redis knows no comment behind a value: it would be one word too many.
+const ANY_NUMBER: &[&str] = &[
+    "bind",
+    "client-output-buffer-limit",
+    "latency-tracking-info-percentiles",
+    "loadmodule",
+    "oom-score-adj-values",
+    "rdma-bind",
+    "save",
+    "shutdown-on-sigint",
+    "shutdown-on-sigterm",
+    "user",
+];
+const TWO: &[&str] = &["rename-command", "replicaof", "slaveof"];
+
+/// What to note about a directive in lower case, nothing if it is taken over; `None` when Redis does not know it.
+pub(super) fn ordinary(name: &str) -> Option<&'static str> {
+    let is_known = redis_settings::find(name).is_some() || redis_settings::is_of_one_instance(name);
+    match MEANS.iter().find(|(known, _)| *known == name) {
+        Some((_, what)) => Some(what),
+        None if TAKEN.contains(&name) => Some(""),
+        None if OF_TLS.contains(&name) => Some(TLS),
+        None => (is_known || NOTHING.contains(&name)).then_some(IGNORED),
+    }
+}
+
+/// Whether so many words may stand behind it.
+pub(super) fn takes(name: &str, words: usize) -> bool {
+    match words {
+        0 => false,
+        1 => !TWO.contains(&name),
+        2 => TWO.contains(&name) || ANY_NUMBER.contains(&name),
+        _ => ANY_NUMBER.contains(&name),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_directive_is_found() {
+        for name in NOTHING {
+            assert_eq!(ordinary(name), Some(IGNORED), "{name}");
+            assert!(
+                redis_settings::find(name).is_none(),
+                "{name} is in the other table as well"
+            );
+        }
+        for name in ["maxmemory", "slave-priority", "unixsocket"] {
+            assert_eq!(ordinary(name), Some(IGNORED), "{name}");
+        }
+        assert!(ANY_NUMBER.iter().chain(TWO).all(|name| ordinary(name).is_some()));
+        assert_eq!(ordinary("dance"), None);
+        assert_eq!(ordinary("tls-port"), Some(TLS));
+    }
+}

@@ -1,0 +1,164 @@
+//! A group of a sentinel.conf while its lines come in.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use cfgserver_model::settings::{DOWN_AFTER, InSentinel, Kind, RENAME_COMMAND, Row};
+use cfgserver_model::{GroupConfig, GroupName};
+
+use super::directive::{GroupDirective, least, number, numbers, word};
+use super::source::{DirectivePlace, Value, WantedGroups};
+
+/// What its lines have said so far.
+pub(super) struct Group {
+    primary: DirectivePlace,
+    quorum: u32,
+    /// How many files include the one that has its `monitor` line.
+    depth: usize,
+    settings: BTreeMap<&'static str, Value>,
+    replicas: BTreeSet<DirectivePlace>,
+    /// Ids of the other Sentinels.
+    sentinels: BTreeSet<Bytes>,
+    renamed: BTreeMap<String, String>,
+    notes: Vec<String>,
+}
+
+impl Group {
+    /// Reads the host, the port and the quorum of a `monitor` line.
+    pub(super) fn monitored(values: &[Bytes], depth: usize) -> Result<Self, String> {
+        let primary = place(values, "monitor")?;
+        let quorum = number(&values[2], "monitor", 1).map_err(|_| "monitor: the quorum must be 1 or greater")?;
+        let quorum = u32::try_from(quorum).map_err(|_| "monitor: the quorum is too large")?;
+        let defaults = numbers().into_iter();
+        let defaults = defaults.map(|row| (row.name, Value::Open(row.default_value().to_string())));
+        Ok(Self {
+            primary,
+            quorum,
+            depth,
+            settings: defaults.collect(),
+            replicas: BTreeSet::new(),
+            sentinels: BTreeSet::new(),
+            renamed: BTreeMap::new(),
+            notes: Vec::new(),
+        })
+    }
+
+    /// Takes another `monitor` line for the same group.
+    ///
+    /// A running Sentinel repeats the groups of included files in its own file, and keeps their addresses current only
+    /// there.
+    pub(super) fn repeated(&mut self, later: Self) -> Result<(), &'static str> {
+        if (&self.primary, self.quorum) == (&later.primary, later.quorum) {
+            return Ok(());
+        }
+        if later.depth >= self.depth {
+            return Err("stands twice in the file");
+        }
+        let note = format!(
+            "an included file has it at {} with quorum {}: the Sentinel's own line counts",
+            self.primary, self.quorum
+        );
+        *self = later;
+        self.notes.push(note);
+        Ok(())
+    }
+
+    /// Takes a line about this group; `values` begin with its name.
+    pub(super) fn set(&mut self, directive: GroupDirective, values: &[Bytes]) -> Result<(), String> {
+        match directive {
+            GroupDirective::Setting(row) => self.put(row, values)?,
+            GroupDirective::Epoch(name) => _ = number(&values[1], name, 0)?,
+            GroupDirective::KnownReplica => {
+                self.replicas.insert(place(&values[1..], "known-replica")?);
+            }
+            GroupDirective::KnownSentinel => {
+                place(&values[1..], "known-sentinel")?;
+                // Sentinel ignores the old form, which has no id.
+                self.sentinels.extend(values.get(3).cloned());
+            }
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, row: &'static Row, values: &[Bytes]) -> Result<(), String> {
+        let name = row.name;
+        match row.in_sentinel {
+            InSentinel::Unknown | InSentinel::Monitor => return Err(format!("{name}: this is no line of its own")),
+            InSentinel::Number => {
+                let number = number(&values[1], name, least(row))?;
+                let number = as_taken(row, number.unsigned_abs(), &mut self.notes)?;
+                self.settings.insert(name, Value::Open(number.to_string()));
+            }
+            InSentinel::Text | InSentinel::HiddenText => match word(&values[1], name)? {
+                // As it does in Sentinel.
+                "" => _ = self.settings.remove(name),
+                text if row.is_secret => _ = self.settings.insert(name, Value::Secret(text.to_owned())),
+                text => _ = self.settings.insert(name, Value::Open(text.to_owned())),
+            },
+            InSentinel::Renamed => {
+                let usual = word(&values[1], name)?.to_ascii_lowercase();
+                let own = word(&values[2], name)?.to_owned();
+                if usual.is_empty() || own.is_empty() {
+                    return Err(format!("{name}: a name is empty"));
+                }
+                if self.renamed.get(&usual).is_some_and(|known| *known != own) {
+                    return Err(format!("{name}: the same command is renamed twice"));
+                }
+                self.renamed.insert(usual, own);
+            }
+        }
+        Ok(())
+    }
+
+    /// The group, once all lines were read.
+    pub(super) fn wanted(mut self, name: GroupName) -> WantedGroups {
+        // While a promotion is not finished, the promoted instance stands among the replicas, too.
+        self.replicas.remove(&self.primary);
+        if !self.renamed.is_empty() {
+            self.settings.insert(RENAME_COMMAND.name, Value::Names(self.renamed));
+        }
+        self.notes.dedup();
+        WantedGroups {
+            name,
+            primary: self.primary,
+            quorum: self.quorum,
+            settings: self.settings.into_iter().collect(),
+            replicas: self.replicas.into_iter().collect(),
+            sentinels: self.sentinels.len(),
+            notes: self.notes,
+            fault: None,
+        }
+    }
+}
+
+/// The host and the port with which these values begin.
+fn place(values: &[Bytes], directive: &str) -> Result<DirectivePlace, String> {
+    let (host, port) = (word(&values[0], directive)?, word(&values[1], directive)?);
+    DirectivePlace::parse(host, port).ok_or_else(|| format!("{directive}: this is no host and port"))
+}
+
+/// A number of a Sentinel as a node takes it, with a note where it means something else there.
+pub(super) fn as_taken(row: &Row, number: u64, notes: &mut Vec<String>) -> Result<u64, String> {
+    let name = row.name;
+    match row.kind {
+        // A Sentinel takes a number that is meant as seconds; a node would refuse the whole group.
+        Kind::Ms { least, .. } if number < least => {
+            Err(format!("{name}: the unit is milliseconds, and the least is {least}"))
+        }
+        Kind::Count(_) if u32::try_from(number).is_err() => Err(format!("{name}: the number is too large")),
+        // A Sentinel waits for the failover's timeout then before it turns the replicas; a node does not.
+        Kind::Count(_) if number == 0 => {
+            notes.push(format!(
+                "{name} 0 becomes 1: with 0, the replicas would follow a new primary only after failover-timeout"
+            ));
+            Ok(1)
+        }
+        _ => {
+            let counts = GroupConfig::SILENCE_MS_MIN;
+            if name == DOWN_AFTER.name && number < counts {
+                notes.push(format!("{name}: less than {counts} milliseconds counts as {counts}"));
+            }
+            Ok(number)
+        }
+    }
+}

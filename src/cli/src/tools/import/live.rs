@@ -1,0 +1,100 @@
+//! A live Sentinel, by its replies.
+
+use cfgserver_client::replies::{Fields, ReplyError, list};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::settings::{InSentinel, Row, TABLE};
+
+use super::directive::numbers;
+use super::group::as_taken;
+use super::source::{DirectivePlace, Value, WantedGroups};
+
+/// Reads the answer to `SENTINEL MASTERS`: the groups in the order of their names, without replicas and Sentinels.
+pub fn read_masters(masters: &Reply) -> Result<Vec<WantedGroups>, ReplyError> {
+    let entries = list(masters, "SENTINEL MASTERS is no list")?;
+    let groups: Result<Vec<_>, _> = entries.iter().map(WantedGroups::read).collect();
+    let mut groups = groups?;
+    groups.sort_by(|one, other| one.name.cmp(&other.name));
+    if groups.windows(2).any(|pair| pair[0].name == pair[1].name) {
+        return Err(ReplyError::Malformed("SENTINEL MASTERS names a group twice"));
+    }
+    Ok(groups)
+}
+
+impl WantedGroups {
+    fn read(entry: &Reply) -> Result<Self, ReplyError> {
+        let fields = Fields::of(entry)?;
+        let place = place(&fields).ok_or(ReplyError::Malformed("a master has no address"))?;
+        let quorum = fields.number("quorum").and_then(|quorum| u32::try_from(quorum).ok());
+        let quorum = quorum.filter(|quorum| *quorum > 0);
+        let mut settings = Vec::new();
+        let mut notes = Vec::new();
+        let mut fault = None;
+        let mut untold = Vec::new();
+        for row in numbers() {
+            match fields.number(row.name).map(|number| as_taken(row, number, &mut notes)) {
+                Some(Ok(number)) => settings.push((row.name, Value::Open(number.to_string()))),
+                Some(Err(why)) => fault = Some(why),
+                None => untold.push(row.name),
+            }
+        }
+        let of_kind = |kind: InSentinel| TABLE.iter().filter(move |row: &&&Row| row.in_sentinel == kind);
+        let hidden = of_kind(InSentinel::HiddenText).chain(of_kind(InSentinel::Renamed));
+        untold.extend(hidden.map(|row| row.name));
+        notes.push(format!(
+            "{} cannot be read from a live Sentinel: where the group has them, import the Sentinel's file, or set them \
+             afterwards (SENTINEL SET; --auth-pass-file for the password)",
+            listed(&untold)
+        ));
+        for row in of_kind(InSentinel::Text) {
+            if let Some(text) = fields.get(row.name).filter(|text| !text.is_empty()) {
+                settings.push((row.name, Value::Open(text.to_owned())));
+            }
+        }
+        let flags = fields.get("flags").unwrap_or_default();
+        for (flag, what) in [
+            (
+                "failover_in_progress",
+                "a failover is in progress there: its address is about to change",
+            ),
+            ("s_down", "its primary is down there"),
+        ] {
+            if flags.split(',').any(|known| known == flag) {
+                notes.push(what.to_owned());
+            }
+        }
+        Ok(Self {
+            name: fields.name()?,
+            primary: place,
+            quorum: quorum.ok_or(ReplyError::Malformed("a master has no quorum"))?,
+            settings,
+            replicas: Vec::new(),
+            sentinels: 0,
+            notes,
+            fault,
+        })
+    }
+
+    /// Takes the answers to `SENTINEL REPLICAS` (or `SLAVES`) and `SENTINEL SENTINELS`.
+    pub fn complete(&mut self, replicas: &Reply, sentinels: &Reply) -> Result<(), ReplyError> {
+        for entry in list(replicas, "SENTINEL REPLICAS is no list")? {
+            let place = place(&Fields::of(entry)?);
+            self.replicas
+                .push(place.ok_or(ReplyError::Malformed("a replica has no address"))?);
+        }
+        self.replicas.sort();
+        self.sentinels = list(sentinels, "SENTINEL SENTINELS is no list")?.len();
+        Ok(())
+    }
+}
+
+/// `a, b and c`
+fn listed(names: &[&str]) -> String {
+    match names {
+        [others @ .., last] if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => names.concat(),
+    }
+}
+
+fn place(fields: &Fields<'_>) -> Option<DirectivePlace> {
+    DirectivePlace::parse(fields.get("ip")?, fields.get("port")?)
+}

@@ -1,0 +1,432 @@
+//! What there is to do, so that the cluster has what the Sentinel has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_client::replies::printable;
+use cfgserver_model::settings::{self, AUTH_PASS, Kind, MODE, QUORUM, TLS, mode_name};
+use cfgserver_model::{GroupName, Mode};
+
+use super::cluster_state::{ClusterState, Standing};
+use super::options::{ImportOptions, Secrets};
+use super::source::{DirectivePlace, Note, RefusedGroup, Source, Value, WantedGroups};
+use super::users::{UserChange, UserPlan};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ImportPlan {
+    /// Per group, in the order of the names.
+    pub groups: Vec<GroupPlan>,
+    pub users: Vec<UserPlan>,
+    /// What is not taken over.
+    pub notes: Vec<Note>,
+    /// Groups of the source that were not asked for.
+    pub left_out: usize,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupPlan {
+    /// Its name; that of a refused group may be one that no group can have here.
+    pub name: String,
+    pub change: ImportChange,
+    /// Its primary, as the source has it; `None` where the source is not understood.
+    pub primary: Option<DirectivePlace>,
+    /// Replicas that the source knows: the cluster finds them by itself.
+    pub replicas: Vec<DirectivePlace>,
+    /// How many other Sentinels have this group.
+    pub sentinels: usize,
+    pub notes: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ImportChange {
+    #[default]
+    Nothing,
+    Monitor(NewGroup),
+    Set(Vec<SettingChange>),
+    Refused(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SettingChange {
+    pub option: &'static str,
+    /// What the cluster has; may be shown.
+    pub from: String,
+    pub to: Value,
+}
+
+/// A group that is monitored from now on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewGroup {
+    pub primary: DirectivePlace,
+    pub quorum: u32,
+    pub settings: Vec<(&'static str, Value)>,
+    /// Where the cluster has it now: it is removed there, and is new here.
+    pub instead_of: Option<DirectivePlace>,
+}
+
+impl ImportChange {
+    pub(super) fn monitored(&self) -> Option<&NewGroup> {
+        match self {
+            Self::Monitor(new) => Some(new),
+            _ => None,
+        }
+    }
+}
+
+impl ImportPlan {
+    /// Compares what a Sentinel has with what the cluster has.
+    pub fn new(source: &Source, present: &ClusterState, options: &ImportOptions) -> Self {
+        let asked_for = |group: &&WantedGroups| options.asks_for(group.name.as_str());
+        let wanted: Vec<&WantedGroups> = source.groups.iter().filter(asked_for).collect();
+        let owners = owners(&wanted, present);
+        let planned = wanted.iter().map(|wanted| {
+            let mut notes = wanted.notes.clone();
+            let change = match owners.get(&wanted.primary).filter(|owner| **owner != &wanted.name) {
+                Some(owner) => ImportChange::Refused(format!(
+                    "its address is that of group {owner} as well, and an instance belongs to one group only"
+                )),
+                None => decide(wanted, present, options, &mut notes),
+            };
+            GroupPlan {
+                name: wanted.name.to_string(),
+                change,
+                primary: Some(wanted.primary.clone()),
+                replicas: wanted.replicas.clone(),
+                sentinels: wanted.sentinels,
+                notes,
+            }
+        });
+        let refused = source.refused.iter().filter(|group| options.asks_for(&group.name));
+        let mut groups: Vec<_> = planned.chain(refused.map(GroupPlan::refused)).collect();
+        groups.sort_by(|one, other| one.name.cmp(&other.name));
+        Self {
+            left_out: source.groups.len() + source.refused.len() - groups.len(),
+            groups,
+            users: Vec::new(),
+            notes: source.notes.clone(),
+        }
+    }
+
+    /// Changes the mode of groups that the cluster has, and nothing else.
+    pub fn of_modes(present: &ClusterState, mode: Mode, options: &ImportOptions) -> Self {
+        let all = present.groups.len();
+        let groups = present
+            .groups
+            .iter()
+            .filter(|(name, _)| options.asks_for(name.as_str()));
+        let groups: Vec<_> = groups
+            .map(|(name, standing)| {
+                let to = Value::Open(mode_name(mode).to_owned());
+                let changes: Vec<_> = change(standing, MODE.name, &to).into_iter().collect();
+                GroupPlan {
+                    name: name.to_string(),
+                    change: if changes.is_empty() {
+                        ImportChange::Nothing
+                    } else {
+                        ImportChange::Set(changes)
+                    },
+                    primary: Some(standing.place()),
+                    ..GroupPlan::default()
+                }
+            })
+            .collect();
+        Self {
+            left_out: all - groups.len(),
+            groups,
+            users: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    pub fn is_refused(&self) -> bool {
+        self.refusals().next().is_some()
+    }
+
+    /// The primaries that are new to the cluster and expected to have a plain port.
+    pub fn new_primaries(&self) -> Vec<DirectivePlace> {
+        let new = |group: &GroupPlan| {
+            let new = group.change.monitored()?;
+            let is_plain = new.settings.iter().all(|(option, _)| *option != TLS.name);
+            is_plain.then(|| new.primary.clone())
+        };
+        self.groups.iter().filter_map(new).collect()
+    }
+
+    /// Refuses the groups that would be new with one of these primaries.
+    pub fn refuse(&mut self, primaries: &BTreeSet<DirectivePlace>, why: &str) {
+        for group in &mut self.groups {
+            let new = group.change.monitored();
+            if new.is_some_and(|new| primaries.contains(&new.primary)) {
+                group.change = ImportChange::Refused(why.to_owned());
+            }
+        }
+    }
+
+    /// The refused groups and users, each with its reason.
+    pub fn refusals(&self) -> impl Iterator<Item = (&str, &str)> {
+        let groups = self.groups.iter().filter_map(|group| match &group.change {
+            ImportChange::Refused(why) => Some((group.name.as_str(), why.as_str())),
+            _ => None,
+        });
+        let users = self.users.iter().filter_map(|user| match &user.change {
+            UserChange::Refused(why) => Some((user.name.as_str(), why.as_str())),
+            _ => None,
+        });
+        groups.chain(users)
+    }
+
+    /// Takes the refused groups and users out, and answers their names.
+    pub fn skip_refused(&mut self) -> Vec<String> {
+        let groups = self
+            .groups
+            .extract_if(.., |group| matches!(group.change, ImportChange::Refused(_)));
+        let users = self
+            .users
+            .extract_if(.., |user| matches!(user.change, UserChange::Refused(_)));
+        let names = groups.map(|group| group.name);
+        names.chain(users.map(|user| user.name.to_string())).collect()
+    }
+
+    /// Whether nothing is left but passwords that are set again each time they are asked for.
+    pub fn is_done_but_for_secrets(&self) -> bool {
+        let secret = |change: &SettingChange| matches!(change.to, Value::Secret(_));
+        self.groups.iter().all(|group| match &group.change {
+            ImportChange::Nothing => true,
+            ImportChange::Set(changes) => changes.iter().all(secret),
+            _ => false,
+        })
+    }
+
+    pub fn is_done(&self) -> bool {
+        let done = |group: &GroupPlan| group.change == ImportChange::Nothing;
+        self.groups.iter().all(done) && self.users.iter().all(UserPlan::is_done)
+    }
+}
+
+impl GroupPlan {
+    fn refused(group: &RefusedGroup) -> Self {
+        let faults: Vec<_> = group.faults.iter().map(ToString::to_string).collect();
+        Self {
+            name: group.name.clone(),
+            change: ImportChange::Refused(faults.join("; ")),
+            ..Self::default()
+        }
+    }
+
+    /// What to do about an error with which a node refuses one of the requests, in words.
+    pub fn explain(&self, error: &str) -> String {
+        let text = error.trim_start_matches('-');
+        let mut rows = settings::TABLE.iter();
+        let program = rows.find(|row| matches!(row.kind, Kind::Program { missing, .. } if missing == text));
+        let Some(option) = program.map(|row| row.name) else {
+            return error.to_owned();
+        };
+        let mut settings: Vec<(&str, &Value)> = Vec::new();
+        match &self.change {
+            ImportChange::Monitor(new) => settings.extend(new.settings.iter().map(|(option, value)| (*option, value))),
+            ImportChange::Set(changes) => settings.extend(changes.iter().map(|change| (change.option, &change.to))),
+            ImportChange::Nothing | ImportChange::Refused(_) => {}
+        }
+        let path = settings.iter().find(|(name, _)| *name == option);
+        path.map_or(error.to_owned(), |(_, path)| {
+            format!(
+                "this node has no file {path} that it can execute ({option}): put the script on every node, or import \
+                 without scripts (--without-scripts)"
+            )
+        })
+    }
+
+    /// The requests that do it, in order. Each may be repeated.
+    pub fn requests(&self) -> Vec<Vec<String>> {
+        let name = &self.name;
+        let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+        if let ImportChange::Set(changes) = &self.change {
+            let mut request = words(&["SENTINEL", "SET", name]);
+            for change in changes {
+                request.extend(change.to.on_the_wire(change.option));
+            }
+            return vec![request];
+        }
+        let Some(new) = self.change.monitored() else {
+            return Vec::new();
+        };
+        let mut requests = Vec::new();
+        if matches!(new.primary, DirectivePlace::Named(..)) {
+            // Without it, no host name is taken at all.
+            requests.push(words(&["SENTINEL", "CONFIG", "SET", "resolve-hostnames", "yes"]));
+        }
+        if new.instead_of.is_some() {
+            requests.push(words(&["SENTINEL", "REMOVE", name]));
+        }
+        let (host, port) = new.primary.words();
+        let mut request = words(&["CFG", "MONITOR", name, &host, &port, &new.quorum.to_string()]);
+        for (option, value) in &new.settings {
+            request.extend(value.on_the_wire(option));
+        }
+        requests.push(request);
+        requests
+    }
+}
+
+/// The group that an address belongs to, where several have it: the one that the cluster has, else the first.
+fn owners<'a>(wanted: &[&'a WantedGroups], present: &ClusterState) -> BTreeMap<&'a DirectivePlace, &'a GroupName> {
+    let mut owners = BTreeMap::new();
+    for group in wanted {
+        let owner = owners.entry(&group.primary).or_insert(&group.name);
+        if present.group_at(&group.primary) == Some(&group.name) {
+            *owner = &group.name;
+        }
+    }
+    owners
+}
+
+fn decide(
+    wanted: &WantedGroups,
+    present: &ClusterState,
+    options: &ImportOptions,
+    notes: &mut Vec<String>,
+) -> ImportChange {
+    if let Some(fault) = &wanted.fault {
+        return ImportChange::Refused(fault.clone());
+    }
+    let primary = wanted.primary.clone();
+    let standing = present.groups.get(&wanted.name);
+    let quorum = reachable_quorum(wanted.quorum, present.electorate, notes);
+    let mut settings = settings(wanted, options, standing);
+    leave_out_scripts(&mut settings, present, options, notes);
+    if let Some(other) = present.group_at(&primary).filter(|other| **other != wanted.name) {
+        return ImportChange::Refused(format!("{primary} belongs to group {other} of the cluster"));
+    }
+    let Some(standing) = standing.filter(|standing| standing.is_at(&primary)) else {
+        let instead_of = standing.map(Standing::place);
+        let new = NewGroup {
+            primary,
+            quorum,
+            settings,
+            instead_of,
+        };
+        let refusal = standing.and_then(|standing| stays_elsewhere(standing, &new, options));
+        return refusal.map_or(ImportChange::Monitor(new), ImportChange::Refused);
+    };
+    let quorum = (QUORUM.name, Value::Open(quorum.to_string()));
+    let mut changes = Vec::new();
+    for (option, to) in std::iter::once(&quorum).chain(&settings) {
+        if let Value::Secret(_) = to
+            && !standing.setting(option).is_empty()
+            && options.secrets == Secrets::Keep
+        {
+            notes.push(format!(
+                "{option}: the cluster has one, which cannot be compared and is left as it is (--secrets sets it again)"
+            ));
+            continue;
+        }
+        changes.extend(change(standing, option, to));
+    }
+    match changes.is_empty() {
+        true => ImportChange::Nothing,
+        false => ImportChange::Set(changes),
+    }
+}
+
+fn change(standing: &Standing, option: &'static str, to: &Value) -> Option<SettingChange> {
+    let from = standing.setting(option);
+    // A password is never equal to what is shown of one.
+    let same = !matches!(to, Value::Secret(_)) && to.to_string() == from;
+    let to = match to {
+        Value::Names(names) => Value::Names(renamed(from, names)),
+        other => other.clone(),
+    };
+    (!same).then(|| SettingChange {
+        option,
+        from: printable(from),
+        to,
+    })
+}
+
+/// These names, and the usual ones of commands that only the cluster has under another.
+fn renamed(from: &str, to: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let known = from.split(',').filter_map(|pair| pair.split_once('='));
+    let mut names: BTreeMap<_, _> = known.map(|(usual, _)| (usual.to_owned(), usual.to_owned())).collect();
+    names.extend(to.clone());
+    names
+}
+
+/// Nodes that let nobody set scripts would refuse the whole group.
+fn leave_out_scripts(
+    settings: &mut Vec<(&'static str, Value)>,
+    present: &ClusterState,
+    options: &ImportOptions,
+    notes: &mut Vec<String>,
+) {
+    let why = match (options.without_scripts, present.runs_scripts) {
+        (true, _) => "--without-scripts",
+        (_, false) => "the nodes were started without --deny-scripts-reconfig no",
+        _ => return,
+    };
+    settings.retain(|(option, _)| {
+        let row = settings::find(option.as_bytes());
+        let is_script = row.is_some_and(|row| matches!(row.kind, Kind::Program { .. }));
+        if is_script {
+            notes.push(format!("{option} is not taken over: {why}"));
+        }
+        !is_script
+    });
+}
+
+/// Why a group that the cluster has at another address is not new at this one.
+fn stays_elsewhere(standing: &Standing, new: &NewGroup, options: &ImportOptions) -> Option<String> {
+    let (from, primary) = (standing.place(), &new.primary);
+    let password = |(option, _): &(&str, Value)| *option == AUTH_PASS.name;
+    if options.replace {
+        let is_lost = !standing.setting(AUTH_PASS.name).is_empty() && !new.settings.iter().any(password);
+        return is_lost.then(|| {
+            format!("the cluster has it at {from} with a password, which --replace would lose: give --auth-pass-file")
+        });
+    }
+    let why = if matches!(primary, DirectivePlace::At(address) if standing.replicas.contains(address)) {
+        "which is a replica there: either the source is old, or a switch is on its way. Ask again, or correct the source"
+    } else {
+        "which the cluster does not know"
+    };
+    Some(format!(
+        "the cluster has it at {from}, and the source at {primary}, {why} (--replace removes it and monitors it anew)"
+    ))
+}
+
+/// A quorum of which the cluster has not enough nodes would mean that nothing is ever replaced.
+fn reachable_quorum(quorum: u32, electorate: u32, notes: &mut Vec<String>) -> u32 {
+    let majority = electorate / 2 + 1;
+    if quorum > electorate {
+        notes.push(format!(
+            "quorum {quorum} is more than the number of nodes ({electorate}): it becomes {majority}, their majority"
+        ));
+        return majority;
+    }
+    if quorum == electorate && electorate > 1 {
+        notes.push(format!(
+            "quorum {quorum} needs every one of the {electorate} nodes: with one down, nothing is replaced"
+        ));
+    }
+    quorum
+}
+
+/// The settings that the group shall have, without the quorum.
+fn settings(wanted: &WantedGroups, options: &ImportOptions, standing: Option<&Standing>) -> Vec<(&'static str, Value)> {
+    let mut settings: Vec<(&'static str, Value)> = Vec::new();
+    let mode = match (options.mode, standing) {
+        (Some(mode), _) => Some(mode),
+        (None, None) => Some(Mode::Observe),
+        // A group that is monitored anew keeps its mode.
+        (None, Some(standing)) if options.replace && standing.setting(MODE.name) == "manage" => Some(Mode::Manage),
+        (None, Some(_)) => options.replace.then_some(Mode::Observe),
+    };
+    if let Some(mode) = mode {
+        settings.push((MODE.name, Value::Open(mode_name(mode).to_owned())));
+    }
+    settings.extend(wanted.settings.iter().cloned());
+    let has = |option: &str| wanted.settings.iter().any(|(known, _)| *known == option);
+    if !has(AUTH_PASS.name) {
+        let own = options.auth.iter().filter(|(option, _)| !has(option));
+        settings.extend(own.cloned());
+    }
+    settings
+}

@@ -1,0 +1,342 @@
+//! `import` and `export`: asks, shows the plan, carries it out, and looks again.
+//!
+//! What does not live here: what a file or a reply means, and what there is to do (`import`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use bytes::Bytes;
+use cfgserver_client::ask::{DONE, FAILED, Node, block_on};
+use cfgserver_client::login::error_text;
+use cfgserver_client::replies::OF_SENTINELS;
+use cfgserver_client::terminal::{NOTHING_DONE, say};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::complain;
+use cfgserver_leader::fleet::BESIDE_SENTINELS;
+use cfgserver_model::access::Users;
+use cfgserver_model::settings::{MODE, mode_name};
+use cfgserver_model::{Age, Mode};
+use cfgserver_redis::{Answer, Link, request};
+
+use super::{FoundUsers, Import, Origin, Remote, sentinel_files, tls_only, watching};
+use crate::tools::import::{
+    ClusterState, GroupPlan, ImportChange, ImportPlan, ReplyError, Source, UserPlan, export, export_users, leave_open,
+    read_masters, read_users,
+};
+
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Longer than a node waits for its leader.
+const CALL_LIMIT: Duration = Duration::from_secs(20);
+/// How long a node may take to know its cluster, and how often it is asked.
+const READY_MS: Age = 10_000;
+const READY_AGAIN_MS: Age = 100;
+const BEHIND_TLS: &str = "its primary speaks TLS only, and the source has no tls-replication yes: monitor it by hand (CFG MONITOR ... tls yes)";
+/// All of them stand in the plan.
+const REFUSALS_SHOWN: usize = 20;
+/// Groups of a Sentinel that are asked about in one write.
+const GROUPS_AT_ONCE: usize = 64;
+
+/// Prints the groups of a cluster as lines of a sentinel.conf, and its users if `with_users`; returns the exit code.
+pub fn print_groups(from: &Remote, with_users: bool) -> anyhow::Result<u8> {
+    block_on(async {
+        let mut node = Node::at(&from.login, &from.place).await?;
+        let mut text = export(&node.look().await?);
+        if with_users {
+            text += &export_users(&node.users().await?);
+        }
+        say(&text);
+        Ok(DONE)
+    })
+}
+
+/// Prints the plan of an import, and carries it out if that is asked for; returns the exit code.
+pub fn run(import: &Import) -> anyhow::Result<u8> {
+    block_on(move_over(import))
+}
+
+async fn move_over(import: &Import) -> anyhow::Result<u8> {
+    let source = read_source(import).await?;
+    let mut to = import.to.clone();
+    if to.login.user.is_empty() && to.login.password.is_none() {
+        // An earlier import may have given this password to the cluster.
+        to.login.password.clone_from(&source.required_password);
+    }
+    let mut node = Node::meet(&to).await?;
+    let present = node.look().await?;
+    let mut plan = make_plan(import, &source, &present);
+    if !source.users.is_empty() && import.options.users != FoundUsers::Leave {
+        let known = node.users().await?;
+        plan.users = source.users.plan(&known, import.options.secrets);
+        if import.options.users == FoundUsers::TakeUnlessOpen && !present.groups.is_empty() {
+            leave_open(&mut plan.users, &known);
+        }
+    }
+    let mut behind_tls = BTreeSet::new();
+    if import.apply {
+        behind_tls = tls_only::among(&plan.new_primaries()).await;
+        plan.refuse(&behind_tls, BEHIND_TLS);
+    }
+    say(&format!(
+        "from {}\nto   cluster {} at {} (nodes: {})\n\n{}",
+        import.origin_text(),
+        present.cluster,
+        node.place,
+        present.electorate,
+        plan.to_text()
+    ));
+    if plan.groups.is_empty() && plan.users.is_empty() {
+        say(&format!("There is nothing to do: {}.\n", nothing(import, &plan)));
+        return Ok(DONE);
+    }
+    if plan.is_refused() {
+        if !import.skip_refused {
+            for (name, why) in plan.refusals().take(REFUSALS_SHOWN) {
+                complain!("cfgserver: {name}: {why}");
+            }
+            say(
+                "Nothing was done: correct what is refused (!), or leave it out with --skip-refused or --without GROUP.\n",
+            );
+            return Ok(FAILED);
+        }
+        say(&format!("Left out: {}\n", plan.skip_refused().join(", ")));
+    }
+    if plan.is_done() {
+        say("There is nothing to do.\n");
+        return Ok(DONE);
+    }
+    let sentinels = watching::named(&to, &plan).await;
+    let is_refused = sentinels.are_seen && !import.beside_sentinels;
+    if !import.apply {
+        say(&sentinels.text);
+        say(match is_refused {
+            true => "Nothing was done: --apply does it, once no Sentinel runs.\n",
+            false => "Nothing was done: --apply does it.\n",
+        });
+        return Ok(DONE);
+    }
+    if is_refused {
+        complain!("cfgserver: {}", sentinels.text.trim_end());
+        complain!("To let both act: {BESIDE_SENTINELS}\n{NOTHING_DONE}");
+        return Ok(FAILED);
+    }
+    import.operator.introduce(&mut node.link, CALL_LIMIT).await;
+    let carried_out = node.carry_out(&plan, import.beside_sentinels).await;
+    // Below the lines of a thousand groups.
+    say(&sentinels.text);
+    let failed = carried_out.map_err(|fault| {
+        // The cluster has groups now, so that a repeated import would leave it open.
+        match plan.users.iter().any(|user| !user.is_done()) {
+            true => fault.context("the users are not set yet: run it again with --users"),
+            false => fault,
+        }
+    })?;
+    let mut again = make_plan(import, &source, &node.look().await?);
+    again.refuse(&behind_tls, BEHIND_TLS);
+    if import.skip_refused {
+        again.skip_refused();
+    }
+    // Last: afterwards this connection may lack the permission to look again.
+    let failed = failed + node.set_users(&plan.users).await?;
+    finish(failed, &again)
+}
+
+/// Why a plan has no groups.
+fn nothing(import: &Import, plan: &ImportPlan) -> String {
+    let from = import.origin_text();
+    match (&import.origin, plan.left_out) {
+        (Origin::File(_), 0) => format!("{from} has no groups, as no line of it begins with 'sentinel monitor'"),
+        (Origin::Live(_), 0) => format!("{from} has no groups"),
+        (Origin::Cluster(_), 0) => "the cluster has no groups".to_owned(),
+        (_, left_out) => format!("--group and --without leave out every group ({left_out})"),
+    }
+}
+
+/// What is left to do, by a second look.
+fn finish(failed: usize, again: &ImportPlan) -> anyhow::Result<u8> {
+    if failed == 0 && again.is_done_but_for_secrets() {
+        say("Done.\n");
+        return Ok(DONE);
+    }
+    say(&format!(
+        "Not everything is done ({}): run it again.\n",
+        again.summary()
+    ));
+    Ok(FAILED)
+}
+
+fn make_plan(import: &Import, source: &Source, present: &ClusterState) -> ImportPlan {
+    match &import.origin {
+        Origin::Cluster(mode) => ImportPlan::of_modes(present, *mode, &import.options),
+        Origin::File(_) | Origin::Live(_) => ImportPlan::new(source, present, &import.options),
+    }
+}
+
+async fn read_source(import: &Import) -> anyhow::Result<Source> {
+    match &import.origin {
+        Origin::File(path) => {
+            let conf = sentinel_files::read(path)?;
+            match import.skip_refused {
+                true => Ok(conf.skip_refused()),
+                false => sentinel_files::checked(conf, path),
+            }
+        }
+        Origin::Live(sentinel) => {
+            let (mut source, place) = (ask_sentinel(sentinel).await, &sentinel.place);
+            if source.is_err() && sentinel.login.tls.is_none() && tls_only::speaks(place.to_string()).await {
+                source = source.context("it speaks TLS only: --from-tls --tls-ca-cert-file FILE");
+            }
+            let source = source.with_context(|| format!("the Sentinel at {place}"))?;
+            Ok(find_tls(source).await)
+        }
+        Origin::Cluster(_) => Ok(Source::default()),
+    }
+}
+
+/// Has the nodes speak TLS with groups whose primary speaks nothing else: a Sentinel does not return that.
+async fn find_tls(mut source: Source) -> Source {
+    let primaries: Vec<_> = source.groups.iter().map(|group| group.primary.clone()).collect();
+    let behind_tls = tls_only::among(&primaries).await;
+    let speak_tls = source
+        .groups
+        .iter_mut()
+        .filter(|group| behind_tls.contains(&group.primary));
+    speak_tls.for_each(|group| group.use_tls("its primary speaks nothing else"));
+    source
+}
+
+async fn ask_sentinel(sentinel: &Remote) -> anyhow::Result<Source> {
+    let mut link = sentinel
+        .login
+        .dial_kind(OF_SENTINELS, &sentinel.place, CONNECT_LIMIT)
+        .await?;
+    let masters = call(&mut link, &[request(["SENTINEL", "MASTERS"])]).await?;
+    let mut live = read_masters(&masters[0])?;
+    for groups in live.chunks_mut(GROUPS_AT_ONCE) {
+        let ask = |words: fn(&str) -> [&str; 3]| -> Vec<Vec<Bytes>> {
+            groups.iter().map(|group| request(words(group.name.as_str()))).collect()
+        };
+        let replicas = ask(|name| ["SENTINEL", "REPLICAS", name]);
+        let slaves = ask(|name| ["SENTINEL", "SLAVES", name]);
+        let sentinels = ask(|name| ["SENTINEL", "SENTINELS", name]);
+        let mut replicas = call(&mut link, &replicas).await?;
+        if replicas.iter().any(|answer| matches!(answer, Answer::Error(_))) {
+            // Before 5.0 there was no other name.
+            replicas = call(&mut link, &slaves).await?;
+        }
+        let sentinels = call(&mut link, &sentinels).await?;
+        for (group, (replicas, sentinels)) in groups.iter_mut().zip(replicas.iter().zip(&sentinels)) {
+            group
+                .complete(replicas, sentinels)
+                .with_context(|| format!("group {}", group.name))?;
+        }
+    }
+    Ok(Source {
+        groups: live,
+        ..Source::default()
+    })
+}
+
+async fn call(link: &mut Link, requests: &[Vec<Bytes>]) -> anyhow::Result<Vec<Answer>> {
+    Ok(link.call(requests, CALL_LIMIT).await?)
+}
+
+/// The requests of an import to a node.
+trait ImportRequests {
+    /// What the cluster has. A node that has just been started is waited for.
+    async fn look(&mut self) -> anyhow::Result<ClusterState>;
+
+    /// Group by group, so that what is done is known when the connection ends. Answers how many could not be done. `insists`: the nodes
+    /// may manage groups that Sentinels watch.
+    async fn carry_out(&mut self, plan: &ImportPlan, insists: bool) -> anyhow::Result<usize>;
+
+    async fn users(&mut self) -> anyhow::Result<Users>;
+
+    /// Answers how many users could not be set.
+    async fn set_users(&mut self, users: &[UserPlan]) -> anyhow::Result<usize>;
+
+    /// What the node refuses it with, if so.
+    async fn do_one(&mut self, group: &GroupPlan, insists: bool) -> anyhow::Result<Option<String>>;
+}
+
+impl ImportRequests for Node {
+    async fn look(&mut self) -> anyhow::Result<ClusterState> {
+        let place = self.place.clone();
+        let context = || format!("the node at {place}");
+        let clock = Clock::start();
+        let until = clock.now().plus(READY_MS);
+        let asked = [request(["INFO", "raft"]), request(["CFG", "GROUPS"])];
+        loop {
+            let answers = self.ask_all(&asked, CALL_LIMIT).await.with_context(context)?;
+            match ClusterState::read(&answers[0], &answers[1]) {
+                Err(ReplyError::NotReady(_)) if clock.now() < until => {
+                    clock.sleep_until(clock.now().plus(READY_AGAIN_MS)).await;
+                }
+                read => return read.with_context(context),
+            }
+        }
+    }
+
+    async fn carry_out(&mut self, plan: &ImportPlan, insists: bool) -> anyhow::Result<usize> {
+        let mut failed = 0;
+        for group in plan.groups.iter().filter(|group| group.change != ImportChange::Nothing) {
+            match self.do_one(group, insists).await? {
+                None => say(&format!("{}: done\n", group.name)),
+                Some(refusal) => {
+                    failed += 1;
+                    complain!("cfgserver: {}: {}", group.name, group.explain(&refusal));
+                }
+            }
+        }
+        Ok(failed)
+    }
+
+    async fn users(&mut self) -> anyhow::Result<Users> {
+        let place = self.place.clone();
+        let context = || format!("the node at {place}");
+        let answers = self.ask_all(&[request(["ACL", "LIST"])], CALL_LIMIT).await;
+        let answers = answers.with_context(context)?;
+        read_users(&answers[0]).with_context(context)
+    }
+
+    async fn set_users(&mut self, users: &[UserPlan]) -> anyhow::Result<usize> {
+        let mut failed = 0;
+        for user in users.iter().filter(|user| !user.is_done()) {
+            let words: Vec<Bytes> = user.request().into_iter().map(Bytes::from).collect();
+            let answers = call(&mut self.link, &[words]).await;
+            let answers =
+                answers.with_context(|| format!("whether user {} is set is not known: run it again", user.name))?;
+            match error_text(&answers[0]) {
+                None => say(&format!("user {}: done\n", user.name)),
+                Some(refusal) => {
+                    failed += 1;
+                    complain!("cfgserver: user {}: {refusal}", user.name);
+                }
+            }
+        }
+        Ok(failed)
+    }
+
+    async fn do_one(&mut self, group: &GroupPlan, insists: bool) -> anyhow::Result<Option<String>> {
+        for mut words in group.requests() {
+            if insists {
+                // Said twice, it is not refused.
+                let manage = [MODE.name, mode_name(Mode::Manage)].map(str::to_owned);
+                let is_there = words.windows(manage.len()).any(|pair| pair == manage);
+                words.extend(is_there.then_some(manage).into_iter().flatten());
+            }
+            let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
+            let context = || {
+                let (node, name) = (&self.place, &group.name);
+                format!("the node at {node}: whether group {name} is done is not known: run it again")
+            };
+            let answers = call(&mut self.link, &[words]).await.with_context(context)?;
+            match &answers[0] {
+                Answer::Simple(_) => {}
+                Answer::Error(text) => return Ok(Some(text.to_string())),
+                _ => bail!("the node at {} answers what makes no sense", self.place),
+            }
+        }
+        Ok(None)
+    }
+}

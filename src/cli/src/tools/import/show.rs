@@ -1,0 +1,148 @@
+//! A plan as people read it. Never a secret: those are values that show themselves as stars.
+
+use std::fmt::Write;
+
+use cfgserver_client::terminal::unless_zero;
+
+use super::plan::{GroupPlan, ImportChange, ImportPlan, SettingChange};
+use super::source::Value;
+use super::users::{UserChange, UserPlan};
+
+/// Replicas that are named; the rest is counted.
+const REPLICAS_SHOWN: usize = 8;
+
+impl ImportPlan {
+    /// The whole plan, a block per group, ended by what it comes to.
+    pub fn to_text(&self) -> String {
+        let mut text = String::new();
+        for group in &self.groups {
+            show_group(&mut text, group);
+        }
+        for user in &self.users {
+            show_user(&mut text, user);
+        }
+        if !self.notes.is_empty() {
+            text.push_str("\nNot taken over from the file:\n");
+            for note in &self.notes {
+                _ = writeln!(text, "  {}: {}", note.at, note.text);
+            }
+        }
+        _ = writeln!(text, "\n{}", self.summary());
+        text
+    }
+
+    /// One line.
+    pub fn summary(&self) -> String {
+        let count = |is: fn(&ImportChange) -> bool| self.groups.iter().filter(|group| is(&group.change)).count();
+        let replaces = |change: &ImportChange| change.monitored().is_some_and(|new| new.instead_of.is_some());
+        let replaced = count(replaces);
+        let mut parts = vec![
+            format!("{} to monitor", count(|change| change.monitored().is_some()) - replaced),
+            format!("{} to set", count(|change| matches!(change, ImportChange::Set(_)))),
+            format!("{} as they are", count(|change| *change == ImportChange::Nothing)),
+        ];
+        for (number, what) in [
+            (replaced, "to replace"),
+            (count(|change| matches!(change, ImportChange::Refused(_))), "refused"),
+            (self.left_out, "not asked for"),
+        ] {
+            if number > 0 {
+                parts.push(format!("{number} {what}"));
+            }
+        }
+        let groups = format!("groups: {}", parts.join(", "));
+        if self.users.is_empty() {
+            return groups;
+        }
+        let to_set = self.users.iter().filter(|user| !user.is_done()).count();
+        let left = self.users.iter().filter(|user| user.change == UserChange::LeaveOpen);
+        let left = unless_zero(left.count() as u64, |left| format!(", {left} not taken over (--users)"));
+        format!(
+            "{groups}; users: {to_set} to set, {} as they are{left}",
+            self.users
+                .iter()
+                .filter(|user| user.is_done() && user.change != UserChange::LeaveOpen)
+                .count()
+        )
+    }
+}
+
+fn show_user(text: &mut String, user: &UserPlan) {
+    let UserPlan { name, shown, .. } = user;
+    _ = match &user.change {
+        UserChange::Nothing => writeln!(text, "= user {name}: nothing to do"),
+        UserChange::Keep => writeln!(
+            text,
+            "= user {name}: the cluster has another one, which is left as it is (--secrets sets it again)"
+        ),
+        UserChange::LeaveOpen => writeln!(
+            text,
+            "= user {name}: {} is not taken over, because the cluster serves clients without a login, and they would be \
+             refused (--users takes it over)",
+            user.directive
+        ),
+        UserChange::Add => writeln!(text, "+ user {name}: {shown}"),
+        UserChange::Replace => writeln!(text, "~ user {name}: {shown}"),
+        UserChange::Refused(why) => writeln!(text, "! user {name}: refused, {why}"),
+    };
+    if user.closes_the_door() {
+        text.push_str(
+            "    note: this holds for every client that does not log in, and for cfgserver agent, import and export\n",
+        );
+    }
+}
+
+fn show_group(text: &mut String, group: &GroupPlan) {
+    let name = &group.name;
+    _ = match &group.change {
+        ImportChange::Nothing => {
+            let primary = group.primary.iter().map(ToString::to_string).collect::<String>();
+            writeln!(text, "= {name}: nothing to do ({primary})")
+        }
+        ImportChange::Monitor(new) => {
+            if let Some(from) = &new.instead_of {
+                _ = writeln!(text, "- {name}: remove it at {from}");
+            }
+            let (primary, quorum, settings) = (&new.primary, new.quorum, listed(&new.settings));
+            writeln!(text, "+ {name}: monitor {primary}, quorum {quorum}\n    {settings}")
+        }
+        ImportChange::Set(changes) => {
+            let changes: Vec<_> = changes.iter().map(changed).collect();
+            writeln!(text, "~ {name}: set\n    {}", changes.join(", "))
+        }
+        ImportChange::Refused(why) => writeln!(text, "! {name}: refused, {why}"),
+    };
+    if !group.replicas.is_empty() {
+        let shown = group.replicas.iter().take(REPLICAS_SHOWN).map(ToString::to_string);
+        let shown: Vec<_> = shown.collect();
+        let more = group.replicas.len().saturating_sub(REPLICAS_SHOWN) as u64;
+        let more = unless_zero(more, |more| format!(" and {more} more"));
+        _ = writeln!(text, "    replicas known there: {}{more}", shown.join(", "));
+    }
+    if group.sentinels > 0 {
+        let all = group.sentinels + 1;
+        _ = writeln!(
+            text,
+            "    Sentinels that have it: {all}; stop them all before mode manage"
+        );
+    }
+    for note in &group.notes {
+        _ = writeln!(text, "    note: {note}");
+    }
+}
+
+fn listed(settings: &[(&'static str, Value)]) -> String {
+    let shown: Vec<_> = settings
+        .iter()
+        .map(|(option, value)| format!("{option} {value}"))
+        .collect();
+    shown.join(", ")
+}
+
+fn changed(change: &SettingChange) -> String {
+    let SettingChange { option, from, to } = change;
+    match from.is_empty() {
+        true => format!("{option} {to}"),
+        false => format!("{option} {from} -> {to}"),
+    }
+}

@@ -1,0 +1,57 @@
+//! Finds Redis servers and Sentinels that speak TLS only, although the source does not say so.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use cfgserver_io::net;
+use futures_util::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::tools::import::DirectivePlace;
+
+/// A server that is far away or down is left to the nodes.
+const ANSWER_LIMIT: Duration = Duration::from_millis(500);
+const WHOLE_LIMIT: Duration = Duration::from_secs(5);
+const AT_ONCE: usize = 200;
+
+/// Begins a handshake of TLS 1.2: record, message, version, 32 random bytes, no session, two ciphers, no compression.
+const CLIENT_HELLO: &[u8] =
+    b"\x16\x03\x01\x00\x2f\x01\x00\x00\x2b\x03\x03cfgserver asks whether it is TLS\x00\x00\x04\xc0\x2f\x00\x2f\x01\x00";
+const ALERT: u8 = 0x15;
+const HANDSHAKE: u8 = 0x16;
+
+/// Which of these places speak TLS only, as far as this machine can reach them.
+pub(super) async fn among(places: &[DirectivePlace]) -> BTreeSet<DirectivePlace> {
+    let mut found = BTreeSet::new();
+    let all = async {
+        for places in places.chunks(AT_ONCE) {
+            let asked = join_all(places.iter().map(|place| speaks(place.to_string()))).await;
+            let those = places.iter().zip(asked).filter(|(_, speaks)| *speaks);
+            found.extend(those.map(|(place, _)| place.clone()));
+        }
+    };
+    // What was not asked by then is no fault.
+    _ = tokio::time::timeout(WHOLE_LIMIT, all).await;
+    found
+}
+
+/// Whether a server closes plain connections, and answers a handshake of TLS.
+pub(super) async fn speaks(place: String) -> bool {
+    let closes = matches!(first_byte(&place, b"PING\r\n").await, Ok(None));
+    closes && matches!(first_byte(&place, CLIENT_HELLO).await, Ok(Some(ALERT | HANDSHAKE)))
+}
+
+/// The first byte of the answer; `None` when the server closes the connection instead.
+async fn first_byte(place: &str, request: &[u8]) -> io::Result<Option<u8>> {
+    let mut stream = net::connect(place, ANSWER_LIMIT).await?;
+    let answer = async {
+        stream.write_all(request).await?;
+        stream.read_u8().await
+    };
+    match tokio::time::timeout(ANSWER_LIMIT, answer).await {
+        Ok(Ok(byte)) => Ok(Some(byte)),
+        Ok(Err(_)) => Ok(None),
+        Err(_) => Err(io::ErrorKind::TimedOut.into()),
+    }
+}

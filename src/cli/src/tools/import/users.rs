@@ -1,0 +1,236 @@
+//! Users: those of a Sentinel, those of the cluster, and what there is to do about them.
+//!
+//! Passwords are hashed as soon as they are read, and not even hashes are shown.
+
+use std::collections::BTreeMap;
+
+use cfgserver_client::replies::{ReplyError, list};
+use cfgserver_model::access::{AclRefusal, AnyVersion, Payload, Rule, User, UserName, Users, merge};
+use cfgserver_model::resp::Reply;
+
+use super::options::Secrets;
+
+/// The users of a source, each with the rules that make it out of what the cluster has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WantedUsers(BTreeMap<UserName, WantedUser>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct WantedUser {
+    /// The directive that defines the user.
+    directive: &'static str,
+    rules: Vec<Rule>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UserPlan {
+    pub name: UserName,
+    /// The directive of the source that defines the user.
+    pub directive: &'static str,
+    pub change: UserChange,
+    /// For ACL SETUSER.
+    pub rules: Vec<Rule>,
+    /// The user as it will be, without passwords.
+    pub shown: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UserChange {
+    Nothing,
+    /// It is new, or nobody has changed it in the cluster.
+    Add,
+    /// The cluster has another one of this name, which is replaced.
+    Replace,
+    /// The cluster has another one of this name, which stays.
+    Keep,
+    /// The user is left out: clients that have no login would be refused.
+    LeaveOpen,
+    /// The cluster cannot have it; why.
+    Refused(String),
+}
+
+/// What the lines of a sentinel.conf have said so far.
+#[derive(Debug, Default)]
+pub(super) struct UserLines {
+    /// `requirepass`
+    password: Option<Rule>,
+    defined: BTreeMap<UserName, Vec<Rule>>,
+    in_acl_file: bool,
+}
+
+impl WantedUsers {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Compares with the users of the cluster. The default user comes last: it may be the one that the tool is.
+    pub fn plan(&self, present: &Users, secrets: Secrets) -> Vec<UserPlan> {
+        let (default, others): (Vec<_>, Vec<_>) = self.0.iter().partition(|(name, _)| **name == UserName::default());
+        let all = others.into_iter().chain(default);
+        all.map(|(name, wanted)| UserPlan::new(name, wanted, present, secrets))
+            .collect()
+    }
+}
+
+impl UserPlan {
+    fn new(name: &UserName, wanted: &WantedUser, present: &Users, secrets: Secrets) -> Self {
+        let WantedUser { directive, rules } = wanted;
+        let (change, shown) = match present.after(name, rules, &AnyVersion) {
+            Err(refusal) => (UserChange::Refused(explain(refusal)), String::new()),
+            Ok(wanted) => {
+                let same = |known: &User| without_payload(known) == without_payload(&wanted);
+                let change = match (present.get(name.as_str()), present.record(name)) {
+                    (Some(known), _) if same(known) => UserChange::Nothing,
+                    (_, None) => UserChange::Add,
+                    _ if secrets == Secrets::Set => UserChange::Replace,
+                    _ => UserChange::Keep,
+                };
+                (change, masked(&wanted))
+            }
+        };
+        Self {
+            name: name.clone(),
+            directive,
+            change,
+            rules: rules.clone(),
+            shown,
+        }
+    }
+
+    pub fn is_done(&self) -> bool {
+        matches!(
+            self.change,
+            UserChange::Nothing | UserChange::Keep | UserChange::LeaveOpen
+        )
+    }
+
+    pub fn request(&self) -> Vec<String> {
+        let words = ["ACL", "SETUSER", self.name.as_str()].into_iter();
+        words
+            .chain(self.rules.iter().map(Rule::as_str))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Whether clients without a login lose permissions by this.
+    pub fn closes_the_door(&self) -> bool {
+        !self.is_done() && self.name == UserName::default()
+    }
+}
+
+/// Leaves out the users with which a cluster would refuse clients that it serves without a login: the default user, and
+/// in a cluster without any user all of them.
+pub fn leave_open(plans: &mut [UserPlan], present: &Users) {
+    let default = UserName::default();
+    if present.record(&default).is_some() {
+        return;
+    }
+    for plan in plans.iter_mut().filter(|plan| !plan.is_done()) {
+        if present.is_empty() || plan.name == default {
+            plan.change = UserChange::LeaveOpen;
+        }
+    }
+}
+
+/// `sanitize-payload` means nothing to a node.
+fn without_payload(user: &User) -> User {
+    User {
+        payload: Payload::Unset,
+        ..user.clone()
+    }
+}
+
+/// The rules of a user, without hashes.
+fn masked(user: &User) -> String {
+    let rules = user.to_string();
+    let shown = rules.split(' ').map(|rule| match rule.starts_with('#') {
+        true => "******",
+        false => rule,
+    });
+    shown.collect::<Vec<_>>().join(" ")
+}
+
+/// A refusal without the rule, which may be a password whose `>` is missing.
+fn explain(refusal: AclRefusal) -> String {
+    match refusal {
+        AclRefusal::Rule { fault, .. } => fault.to_string(),
+        other => other.to_string(),
+    }
+}
+
+impl UserLines {
+    /// `requirepass`, which is none when it is empty.
+    pub(super) fn require(&mut self, password: &[u8]) {
+        let rule = Rule::new(&[b">", password].concat()).ok();
+        self.password = rule.filter(|_| !password.is_empty());
+    }
+
+    /// The lines of an ACL file, which replace all others.
+    pub(super) fn of_acl_file() -> Self {
+        Self {
+            in_acl_file: true,
+            ..Self::default()
+        }
+    }
+
+    /// What stands behind `user`.
+    pub(super) fn define(&mut self, words: &[impl AsRef<[u8]>]) -> Result<(), String> {
+        let (name, rules) = definition(words)?;
+        match self.defined.insert(name, rules) {
+            None => Ok(()),
+            Some(_) => Err("stands twice".to_owned()),
+        }
+    }
+
+    /// Redis reads `requirepass` first, and a definition of the default user replaces all of it.
+    pub(super) fn into_users(self) -> WantedUsers {
+        let directive = if self.in_acl_file { "aclfile" } else { "user" };
+        let defined = self.defined.into_iter();
+        let mut users: BTreeMap<_, _> = defined
+            .map(|(name, rules)| (name, WantedUser { directive, rules }))
+            .collect();
+        if let (Some(password), Ok(reset)) = (self.password, Rule::new(b"resetpass")) {
+            users.entry(UserName::default()).or_insert(WantedUser {
+                directive: "requirepass",
+                rules: vec![reset, password],
+            });
+        }
+        WantedUsers(users)
+    }
+}
+
+/// The name of a user, and the rules that make it from nothing.
+fn definition(words: &[impl AsRef<[u8]>]) -> Result<(UserName, Vec<Rule>), String> {
+    let (name, rules) = words.split_first().ok_or("its name is missing")?;
+    let name = UserName::new(name).map_err(|fault| fault.to_string())?;
+    let rules = merge(rules).map_err(|_| "a selector is not closed")?;
+    let rules = std::iter::once(b"reset".to_vec()).chain(rules);
+    let rules: Result<Vec<Rule>, _> = rules.map(|rule| Rule::new(&rule)).collect();
+    let rules = rules.map_err(|fault| fault.to_string())?;
+    let made = Users::default().after(&name, &rules, &AnyVersion);
+    made.map_err(explain)?;
+    Ok((name, rules))
+}
+
+/// Reads the reply to `ACL LIST`.
+pub fn read_users(reply: &Reply) -> Result<Users, ReplyError> {
+    let mut users = Users::default();
+    for line in list(reply, "ACL LIST is no list")? {
+        let malformed = ReplyError::Malformed("ACL LIST has a line that is no user");
+        let Reply::Bulk(line) = line else {
+            return Err(malformed);
+        };
+        let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+        let read = match words.split_first() {
+            Some((&b"user", words)) => definition(words),
+            _ => return Err(malformed),
+        };
+        let (name, rules) = read.map_err(|_| malformed.clone())?;
+        let user = users.after(&name, &rules, &AnyVersion).map_err(|_| malformed)?;
+        // Listed in any case. Only one that was changed counts as set.
+        let untouched = name == UserName::default() && without_payload(&user) == User::unlimited();
+        if !untouched {
+            users.put(name, user);
+        }
+    }
+    Ok(users)
+}

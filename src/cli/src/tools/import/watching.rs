@@ -1,0 +1,133 @@
+//! Names the Sentinels that still watch groups which the nodes are to manage.
+//!
+//! What nodes remember of Sentinels is up to a minute old, and these may just have been stopped. So the leader looks at the
+//! instances again, for a plan of a fleet file that changes the modes and is never applied.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cfgserver_client::ask::Node;
+use cfgserver_client::login::Nodes;
+use cfgserver_io::net;
+use cfgserver_leader::fleet::{self, Fleet, FleetGroup, FleetRequest, two_managers, unknown_managers};
+use cfgserver_model::settings::{self, Kind, MODE, mode_name};
+use cfgserver_model::{Address, GroupName, Mode, Setting};
+
+use super::{DirectivePlace, GroupPlan, ImportChange, ImportPlan, Value};
+use crate::tools::fleet_file::FleetRequests;
+
+const RESOLVE_LIMIT: Duration = Duration::from_secs(2);
+
+/// What is known of Sentinels that would manage groups together with the nodes.
+#[derive(Debug, Default)]
+pub(super) struct Watching {
+    /// Lines for people; empty if there is nothing to say.
+    pub(super) text: String,
+    /// At least one Sentinel is there.
+    pub(super) are_seen: bool,
+}
+
+/// Finds the Sentinels that would manage groups together with the nodes, by a plan.
+pub(super) async fn named(nodes: &Nodes, plan: &ImportPlan) -> Watching {
+    let (mut wanted, mut asked_as) = (Fleet::default(), BTreeMap::new());
+    for group in &plan.groups {
+        let Some((new, settings)) = managed(group) else {
+            continue;
+        };
+        let address = match new {
+            None => None,
+            Some(place) => match address(place).await {
+                Some(address) => Some(address),
+                None => continue,
+            },
+        };
+        // A group that is replaced is there, at another address.
+        let name = address.map_or_else(|| group.name.clone(), |_| format!("{}-new", group.name));
+        let (Ok(name), Ok(shown)) = (GroupName::new(&name), GroupName::new(&group.name)) else {
+            continue;
+        };
+        wanted
+            .groups
+            .insert(name.clone(), FleetGroup::new(address.map(Into::into), settings.into()));
+        asked_as.insert(name, shown);
+    }
+    if wanted.groups.is_empty() {
+        return Watching::default();
+    }
+    let request = FleetRequest {
+        fleet: wanted,
+        overwrite: true,
+        ..FleetRequest::default()
+    };
+    let seen = match ask(nodes, &request).await {
+        Ok(seen) => seen,
+        Err(error) => {
+            let text = format!("Whether a Sentinel watches the groups cannot be seen: {error:#}\n");
+            return Watching { text, are_seen: false };
+        }
+    };
+    let shown = |name: &GroupName| asked_as.get(name).cloned();
+    let watched = seen.sentinels.into_iter();
+    let watched: BTreeMap<_, _> = watched
+        .filter_map(|(name, hosts)| Some((shown(&name)?, hosts)))
+        .collect();
+    let unseen: Vec<GroupName> = seen.unseen_sentinels.iter().filter_map(shown).collect();
+    let lines = [two_managers(&watched), unknown_managers(&unseen)];
+    Watching {
+        text: lines.into_iter().flatten().map(|line| line + "\n").collect(),
+        are_seen: !watched.is_empty(),
+    }
+}
+
+async fn ask(nodes: &Nodes, request: &FleetRequest) -> anyhow::Result<fleet::FleetPlan> {
+    // On a connection of its own: after a reply that comes too late, the other one could not be used.
+    Node::meet(nodes).await?.plan(request).await
+}
+
+/// Where a group will be that the nodes are to manage from now on, unless it is there already, and how to reach it.
+fn managed(group: &GroupPlan) -> Option<(Option<&DirectivePlace>, Vec<Setting>)> {
+    let manage = Value::Open(mode_name(Mode::Manage).to_owned());
+    if let ImportChange::Set(changes) = &group.change {
+        let is_managed = |change: &super::SettingChange| change.option == MODE.name && change.to == manage;
+        let is_managed = changes.iter().any(is_managed);
+        return is_managed.then(|| (None, vec![Setting::Mode(Mode::Manage)]));
+    }
+    let new = group.change.monitored()?;
+    let is_managed = new.settings.contains(&(MODE.name, manage));
+    let settings = new
+        .settings
+        .iter()
+        .flat_map(|(option, value)| settings_of(option, value));
+    is_managed.then(|| (Some(&new.primary), settings.collect()))
+}
+
+/// A setting as the fleet file has it. Numbers do not matter here.
+fn settings_of(option: &str, value: &Value) -> Vec<Setting> {
+    let row = settings::find(option.as_bytes());
+    match (row.map(|row| &row.kind), value) {
+        (Some(Kind::Text(set)), Value::Open(text) | Value::Secret(text)) => vec![set(text.clone())],
+        (Some(Kind::Choice(words)), Value::Open(text)) => {
+            let chosen = words.iter().find(|(word, _)| word == text);
+            chosen.map(|(_, setting)| setting.clone()).into_iter().collect()
+        }
+        (Some(Kind::Renamed), Value::Names(names)) => {
+            let renamed = names.iter().map(|(command, to)| Setting::RenameCommand {
+                command: command.clone(),
+                to: to.clone(),
+            });
+            renamed.collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+async fn address(place: &DirectivePlace) -> Option<Address> {
+    match place {
+        DirectivePlace::At(address) => Some(*address),
+        DirectivePlace::Named(host, port) => {
+            let ips = net::resolve(host.clone(), RESOLVE_LIMIT).await.ok()?;
+            let ip = ips.iter().find(|ip| ip.is_ipv4()).or(ips.first())?.to_canonical();
+            Some(Address { ip, port: *port })
+        }
+    }
+}

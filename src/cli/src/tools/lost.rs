@@ -1,0 +1,221 @@
+//! `cfgserver lost`: the writes that failovers have lost, by switch and key, or as commands.
+//!
+//! Asks a node what was lost, and those that have the commands for them.
+
+mod keys;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use cfgserver_client::ask::{DONE, FAILED, Node, block_on, plain};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::terminal::say_plainly;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::{complain, output};
+use cfgserver_model::text::{count, lost};
+use cfgserver_model::{HostPort, Loss, LossCount, Timestamp};
+use cfgserver_redis::request;
+use cfgserver_relay::JoinedStatus;
+use cfgserver_state::keepers::OutdatedWrites;
+use clap::Args;
+use keys::{keys, lines, living};
+use serde_json::Value;
+
+const JOINED_LIMIT: Duration = Duration::from_secs(1);
+
+pub const HELP: &str = "\
+Examples:
+  cfgserver lost                                     # what each failover has lost
+  cfgserver lost orders-17                           # the keys, if a node has saved the commands (--lost-writes-dir)
+  cfgserver lost orders-17 --commands > lost.resp    # the commands of the last failover
+  redis-cli -h 10.0.0.7 --pipe < lost.resp           # write them again: look at them first, newer values may stand there
+
+Exit codes: 0 printed, 1 refused, or the commands are not there, 64 invalid command line.";
+
+#[derive(Debug, Args)]
+pub struct LostOptions {
+    /// Only this group, with the keys
+    #[arg(value_name = "GROUP")]
+    group: Option<String>,
+    /// Show every key
+    #[arg(long)]
+    full: bool,
+    /// Print JSON
+    #[arg(long, conflicts_with = "commands")]
+    json: bool,
+    /// Print the commands that the last failover of the group has lost, for redis-cli --pipe
+    #[arg(long, requires = "group")]
+    commands: bool,
+}
+
+/// Prints what was lost; returns the exit code.
+pub fn run(options: &LostOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+    block_on(async {
+        let words = ["CFG", "LOST"].into_iter().chain(options.group.as_deref());
+        let words: Vec<&str> = words.collect();
+        let reports = match nodes.document::<Vec<Value>>(&words).await? {
+            Ok(reports) => reports,
+            Err(refusal) => return Ok(nodes.refused(&refusal)),
+        };
+        let outdated = outdated(nodes, options.group.as_deref()).await;
+        match (options.json, options.commands, outdated.last()) {
+            (_, true, Some(last)) if reports.is_empty() => {
+                complain!("cfgserver: {}", outdated_line(last));
+                Ok(FAILED)
+            }
+            (_, true, _) => commands(nodes, &reports).await,
+            (true, ..) => json(options, nodes, reports, outdated).await,
+            (.., Some(_)) if reports.is_empty() => Ok(say_outdated(&outdated)),
+            _ => Ok(text(options, nodes, &reports).await?.max(say_outdated(&outdated))),
+        }
+    })
+}
+
+/// The writes to joined pools that have lost against younger ones. Without a leader, or the permission, there are none to show.
+async fn outdated(nodes: &Nodes, group: Option<&str>) -> Vec<OutdatedWrites> {
+    let status = tokio::time::timeout(JOINED_LIMIT, nodes.document::<JoinedStatus>(&["CFG", "JOINED"])).await;
+    let Ok(Ok(Ok(status))) = status else { return Vec::new() };
+    let all = status.joined.into_iter().flat_map(|row| row.report.lost);
+    all.filter(|lost| group.is_none_or(|group| lost.group == group))
+        .collect()
+}
+
+fn outdated_line(lost: &OutdatedWrites) -> String {
+    let (
+        writes,
+        OutdatedWrites {
+            keeper, file, fault, ..
+        },
+    ) = (count(lost.writes, "write"), lost);
+    let fault = if fault.is_empty() {
+        String::new()
+    } else {
+        format!("; not all: {fault}")
+    };
+    format!("{writes} lost against the other region, saved by keeper {keeper} in {file}{fault}")
+}
+
+fn say_outdated(all: &[OutdatedWrites]) -> u8 {
+    for lost in all {
+        let (date, time) = lost.at.date_and_time();
+        say_plainly(&format!("{date} {time}  {}: {}\n", lost.group, outdated_line(lost)));
+    }
+    DONE
+}
+
+/// The saved commands of a switch; `None` if no node has saved them.
+async fn saved(nodes: &Nodes, report: &Value) -> anyhow::Result<Option<Vec<u8>>> {
+    let (Some(group), Some(file)) = (report["group"].as_str(), report["file"].as_str()) else {
+        return Ok(None);
+    };
+    let place = report["node-address"]
+        .as_str()
+        .context("the node that has saved them has left the cluster")?;
+    let place: HostPort = place.parse().context("the node that has saved them has no address")?;
+    let mut node = Node::at(&nodes.login, &place).await?;
+    let mut commands = Vec::new();
+    loop {
+        let offset = commands.len().to_string();
+        match node.call(request(["CFG", "LOST", group, file, &offset])).await? {
+            Ok(part) if part.is_empty() => return Ok(Some(commands)),
+            Ok(part) => commands.extend_from_slice(&part),
+            Err(refusal) => bail!("the node at {place}: {}", plain(&refusal)),
+        }
+    }
+}
+
+/// Prints the commands of the last switch, as far as their keys live.
+async fn commands(nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
+    let has_file = |report: &&Value| report["file"].is_string();
+    let Some(last) = reports.iter().rfind(has_file).or(reports.last()) else {
+        complain!("cfgserver: nothing was lost");
+        return Ok(DONE);
+    };
+    let Some(commands) = saved(nodes, last).await? else {
+        match last["keeper"].as_str().zip(last["keeper-file"].as_str()) {
+            Some((keeper, file)) => complain!(
+                "cfgserver: {}; keeper {keeper} has saved the commands on its host, in {file}",
+                loss(last)
+            ),
+            None => complain!("cfgserver: {}; no commands are saved", loss(last)),
+        }
+        return Ok(FAILED);
+    };
+    let living = living(&commands, Clock::start().wall())?;
+    output::print(&living);
+    Ok(DONE)
+}
+
+async fn json(
+    options: &LostOptions,
+    nodes: &Nodes,
+    mut reports: Vec<Value>,
+    outdated: Vec<OutdatedWrites>,
+) -> anyhow::Result<u8> {
+    if options.group.is_some() {
+        for report in &mut reports {
+            if let Some(commands) = saved(nodes, report).await? {
+                report["changed"] = serde_json::to_value(keys(&commands)?)?;
+            }
+        }
+    }
+    reports.extend(outdated.into_iter().map(|lost| {
+        serde_json::json!({ "group": lost.group, "at": lost.at, "writes": lost.writes, "outdated": true, "keeper": lost.keeper, "keeper-file": lost.file })
+    }));
+    say_plainly(&format!("{}\n", serde_json::to_string_pretty(&reports)?));
+    Ok(DONE)
+}
+
+async fn text(options: &LostOptions, nodes: &Nodes, reports: &[Value]) -> anyhow::Result<u8> {
+    if reports.is_empty() {
+        say_plainly("No lost writes are known. What only a former primary had is known once that is back.\n");
+    }
+    let mut code = DONE;
+    for report in reports {
+        let (date, time) = Timestamp(report["at"].as_u64().unwrap_or_default()).date_and_time();
+        let text = |name: &str| report[name].as_str().unwrap_or("?").to_owned();
+        let (group, instance, primary) = (text("group"), text("instance"), text("primary"));
+        let saved_on = report["node"]
+            .as_u64()
+            .map_or_else(String::new, |node| format!(", saved on node {node}"));
+        let kept = report["keeper"].as_str().zip(report["keeper-file"].as_str());
+        let kept = kept.map_or_else(String::new, |(keeper, file)| {
+            format!(", saved by keeper {keeper} in {file}")
+        });
+        say_plainly(&format!(
+            "{date} {time}  {group}: {instance} -> {primary}: {}{saved_on}{kept}\n",
+            loss(report)
+        ));
+        if options.group.is_none() {
+            continue;
+        }
+        match saved(nodes, report).await {
+            Ok(Some(commands)) => say_plainly(&lines(&keys(&commands)?, options.full)),
+            Ok(None) => {}
+            Err(error) => {
+                complain!("cfgserver: the commands cannot be read: {error:#}");
+                code = FAILED;
+            }
+        }
+    }
+    Ok(code)
+}
+
+/// How much was lost, in words.
+fn loss(report: &Value) -> String {
+    let number = |name: &str| report[name].as_u64();
+    let counted = number("writes").map(|writes| LossCount {
+        writes,
+        keys: number("keys").unwrap_or_default(),
+        bytes: number("bytes").unwrap_or_default(),
+        // Nodes before 0.4.0 do not say it.
+        at_least: report["at-least"] == true || report["keeper"].is_string(),
+    });
+    lost(&counted.map_or_else(
+        || Loss::Unknown {
+            why: report["unknown"].as_str().unwrap_or("?").into(),
+            bytes_max: number("bytes-max"),
+        },
+        Loss::Counted,
+    ))
+}

@@ -1,0 +1,172 @@
+//! Saved commands: by key, and as they can be written again now.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_model::Timestamp;
+use cfgserver_model::text::count;
+use cfgserver_model::writes::Effect;
+use cfgserver_redis::{Answers, CommandReader, KeyLives, StreamCommand, StreamError, WriteTally};
+use serde::Serialize;
+
+/// Letters of a key or a command that are shown.
+const LETTERS_MAX: usize = 60;
+/// Keys that are shown unless all are wanted.
+const KEYS_SHOWN: usize = 20;
+
+/// The lost writes of a key.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(super) struct LostKey {
+    /// `None`: the replication stream did not say it.
+    database: Option<u32>,
+    /// Empty for commands that change a whole database.
+    key: String,
+    writes: u64,
+    last: String,
+}
+
+/// The keys that saved commands change, in order.
+pub(super) fn keys(commands: &[u8]) -> Result<Vec<LostKey>, StreamError> {
+    let mut found: BTreeMap<(Option<u32>, Bytes), (u64, Vec<Bytes>)> = BTreeMap::new();
+    each(commands, |command| {
+        let Effect::Write(keys) = Effect::of(&command.words) else {
+            return;
+        };
+        let keys = if keys.is_empty() { vec![&b""[..]] } else { keys };
+        for key in keys {
+            let key = Bytes::copy_from_slice(key);
+            let (writes, last) = found.entry((command.database, key)).or_default();
+            *writes += 1;
+            last.clone_from(&command.words);
+        }
+    })?;
+    let key = |((database, key), (writes, last)): ((Option<u32>, Bytes), (u64, Vec<Bytes>))| LostKey {
+        database,
+        key: readable(&key),
+        writes,
+        last: shortened(&last.iter().map(|word| readable(word)).collect::<Vec<_>>().join(" ")),
+    };
+    Ok(found.into_iter().map(key).collect())
+}
+
+/// A line for each key.
+pub(super) fn lines(keys: &[LostKey], all: bool) -> String {
+    let shown = if all { keys.len() } else { KEYS_SHOWN };
+    let mut text = String::new();
+    for key in keys.iter().take(shown) {
+        let database = key
+            .database
+            .map_or_else(|| "?".to_owned(), |database| database.to_string());
+        let name = if key.key.is_empty() {
+            "(all keys)".to_owned()
+        } else {
+            shortened(&key.key)
+        };
+        text += &format!(
+            "    db{database} {name}: {}, last {}\n",
+            count(key.writes, "write"),
+            key.last
+        );
+    }
+    if keys.len() > shown {
+        text += &format!(
+            "    and {}: --full shows all\n",
+            count((keys.len() - shown) as u64, "more key")
+        );
+    }
+    text
+}
+
+/// Bytes as text; those that are none as `\xff`.
+fn readable(word: &[u8]) -> String {
+    match std::str::from_utf8(word) {
+        Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
+        _ => word.escape_ascii().to_string(),
+    }
+}
+
+fn shortened(text: &str) -> String {
+    match text.char_indices().nth(LETTERS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// The commands without those to keys whose time is over by now: each would take the place of a newer value, and delete it.
+pub(super) fn living(commands: &[u8], now: Timestamp) -> Result<Vec<u8>, StreamError> {
+    let mut lives = KeyLives::new(now);
+    each(commands, |command| _ = lives.follow(command))?;
+    // Other deletions are not saved.
+    let answers = Answers::all_by_clients(lives.questions());
+    let (mut tally, mut living) = (WriteTally::new(lives.again(answers)), Vec::new());
+    each(commands, |command| {
+        living.extend(tally.add(command).into_iter().flatten());
+    })?;
+    living.extend(tally.finish().1);
+    Ok(living)
+}
+
+/// Calls a function with each of the commands.
+pub(super) fn each(commands: &[u8], mut take: impl FnMut(&StreamCommand)) -> Result<(), StreamError> {
+    let (mut input, mut reader) = (BytesMut::from(commands), CommandReader::new(0, None));
+    while let Some(command) = reader.read(&mut input)? {
+        take(&command);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use bytes::BytesMut;
+    use cfgserver_model::resp::encode_request;
+
+    use super::*;
+
+    #[test]
+    fn writes_are_listed_by_database_and_key() {
+        let mut commands = BytesMut::new();
+        for command in [
+            "SELECT 0", "SET b 1", "SET a 1", "SET a 2", "SELECT 3", "DEL a c", "FLUSHDB",
+        ] {
+            encode_request(&command.split(' ').collect::<Vec<_>>(), &mut commands);
+        }
+        encode_request(&[&b"SET"[..], b"\xff", b"x\ny"], &mut commands);
+        let keys = keys(&commands).unwrap();
+        let expected = "    db0 a: 2 writes, last SET a 2\n    db0 b: 1 write, last SET b 1\n    \
+                        db3 (all keys): 1 write, last FLUSHDB\n    db3 a: 1 write, last DEL a c\n    \
+                        db3 c: 1 write, last DEL a c\n    db3 \\xff: 1 write, last SET \\xff x\\ny\n";
+        assert_eq!(lines(&keys, false), expected);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod playback_tests {
+    use cfgserver_model::resp::encode_request;
+
+    use super::*;
+
+    #[test]
+    fn a_session_that_has_expired_since_is_not_written_again() {
+        let stream = |commands: &[&str]| {
+            let mut bytes = BytesMut::new();
+            for command in commands {
+                encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
+            }
+            bytes.to_vec()
+        };
+        let saved = stream(&[
+            "SELECT 2",
+            "SET session 1 PXAT 5000",
+            "INCR calls",
+            "PEXPIREAT calls 5000",
+            "DEL a",
+            "SET b 1 PXAT 90000",
+        ]);
+        let living = |now| living(&saved, Timestamp(now)).unwrap();
+        assert_eq!(living(1_000), saved);
+        assert_eq!(living(60_000), stream(&["SELECT 2", "DEL a", "SET b 1 PXAT 90000"]));
+        assert_eq!(living(200_000), stream(&["SELECT 2", "DEL a"]));
+    }
+}

@@ -1,0 +1,219 @@
+//! `cfgserver config`: where the Redis instances of a fleet differ in any setting.
+//!
+//! ```text
+//! CFG CONFIG --run--> FleetConfig --show--> table
+//! ```
+//!
+//! `--list` prints which settings a fleet file can have, without a node.
+//!
+//! What does not live here: what a difference is (`cfgserver_leader::rollout`). The leader asks the instances.
+
+use cfgserver_client::ask::{DONE, FAILED, FLEET_LIMIT, block_on, document};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::replies::printable;
+use cfgserver_client::terminal::{say, say_plainly, unless_zero};
+use cfgserver_io::complain;
+use cfgserver_leader::rollout::{FleetConfig, SettingPlace, ValueRow};
+use cfgserver_model::redis_settings::{self, RedisSetting};
+use cfgserver_model::text::{are, count};
+use clap::Args;
+
+use crate::tools::fleet_file::Detail;
+use crate::tools::status::{Column, Side, table};
+
+pub const HELP: &str = "\
+Examples:
+  cfgserver config                # every setting that is not the same on all instances
+  cfgserver config 'maxmemory*'   # only these
+  cfgserver config --list         # the settings that a fleet file can have, with their values
+
+Passwords are compared and never shown.
+
+Exit codes: 0 the instances were compared, 1 no node or no instance answered, 64 invalid command line.";
+
+const SILENT_SHOWN: usize = 20;
+
+#[derive(Debug, Args)]
+pub struct ConfigOptions {
+    /// Only settings whose names match, as CONFIG GET of Redis takes it [default: all]
+    #[arg(value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// Print all that the node replies, as JSON
+    #[arg(long)]
+    json: bool,
+    /// List the settings that a fleet file can have, with their values; asks no node
+    #[arg(long, conflicts_with_all = ["pattern", "json"])]
+    list: bool,
+}
+
+/// Asks a node, and prints what it replies; returns the exit code.
+pub fn run(options: &ConfigOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+    if options.list {
+        say_plainly(&settable());
+        return Ok(DONE);
+    }
+    let words = ["CFG", "CONFIG", options.pattern.as_deref().unwrap_or("*")];
+    let config = document::<FleetConfig>(block_on(nodes.ask_within(FLEET_LIMIT, &words))?)?;
+    let config = config.map_err(anyhow::Error::msg)?;
+    if options.json {
+        say(&format!("{}\n", serde_json::to_string(&config)?));
+    } else {
+        say_plainly(&show(&config));
+        for silent in config.silent.iter().take(SILENT_SHOWN) {
+            complain!("cfgserver: not compared: {}", printable(silent));
+        }
+    }
+    let is_known = config.instances > 0 || config.silent.is_empty();
+    Ok(if is_known { DONE } else { FAILED })
+}
+
+/// The settings that a fleet file can have.
+fn settable() -> String {
+    let columns: &[Column<'_, &RedisSetting>] = &[
+        ("SETTING", Side::Left, &|row| row.name.to_owned()),
+        ("SINCE REDIS", Side::Left, &|row| row.since.to_owned()),
+        ("VALUES", Side::Left, &|row| match row.first_name == row.name {
+            true => row.kind.to_string(),
+            false => format!("{} (also called {})", row.kind, row.first_name),
+        }),
+    ];
+    let rows: Vec<&RedisSetting> = redis_settings::TABLE.iter().collect();
+    table(columns, &rows, Detail::Full, usize::MAX, "", 0)
+}
+
+/// How many instances are named for each value.
+const PLACES_SHOWN: usize = 4;
+
+/// The settings that have several values, with the instances that have the rarer ones.
+pub fn show(config: &FleetConfig) -> String {
+    let values = config.settings.iter().flat_map(|setting| {
+        let values = setting.values.iter().enumerate();
+        values.map(|(index, value)| (setting.name.as_str(), index == 0, value))
+    });
+    let columns: &[Column<'_, (&str, bool, &ValueRow)>] = &[
+        ("SETTING", Side::Left, &|(name, is_first, _)| match is_first {
+            true => (*name).to_owned(),
+            false => String::new(),
+        }),
+        ("VALUE", Side::Left, &|(_, _, value)| value.value.clone()),
+        ("INSTANCES", Side::Right, &|(_, _, value)| value.instances.to_string()),
+        ("WHERE", Side::Left, &|(_, is_first, value)| match is_first {
+            true => String::new(),
+            false => places(value),
+        }),
+    ];
+    let mut text = table(columns, &values.collect::<Vec<_>>(), Detail::Full, usize::MAX, "", 0);
+    text.push_str(&format!(
+        "{} the same on all {}; port, dir and others that must differ are left out.\n",
+        are(config.same, "setting"),
+        count(config.instances, "instance")
+    ));
+    text
+}
+
+/// `10.1.0.4:6407 10.2.0.4:6407 (sigma-server067)`
+fn places(value: &ValueRow) -> String {
+    let shown = &value.places[..value.places.len().min(PLACES_SHOWN)];
+    let group = |places: &[SettingPlace]| {
+        let addresses: Vec<String> = places.iter().map(|place| place.address.to_string()).collect();
+        let group = places.first().map(|place| place.group.to_string());
+        format!("{} ({})", addresses.join(" "), group.unwrap_or_default())
+    };
+    let groups: Vec<String> = shown
+        .chunk_by(|one, other| one.group == other.group)
+        .map(group)
+        .collect();
+    let rest = value.instances.saturating_sub(shown.len() as u64);
+    let more = unless_zero(rest, |rest| format!(" and {rest} more (--json)"));
+    format!("{}{more}", groups.join(", "))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_leader::rollout::SettingRow;
+    use cfgserver_model::GroupName;
+
+    use super::*;
+
+    fn value(text: &str, instances: u64, places: &[(&str, &str)]) -> ValueRow {
+        let place = |(address, group): &(&str, &str)| SettingPlace {
+            address: address.parse().unwrap(),
+            group: GroupName::new(group).unwrap(),
+        };
+        ValueRow {
+            value: text.to_owned(),
+            instances,
+            places: places.iter().map(place).collect(),
+        }
+    }
+
+    #[test]
+    fn the_rarer_values_have_their_instances() {
+        let two = [
+            ("10.1.0.4:6407", "sigma-server067"),
+            ("10.2.0.4:6407", "sigma-server067"),
+        ];
+        let settings = vec![
+            SettingRow {
+                name: "maxmemory".to_owned(),
+                values: vec![value("12800mb", 398, &[]), value("16gb", 2, &two)],
+            },
+            SettingRow {
+                name: "save".to_owned(),
+                values: vec![
+                    value("3600 1 300 100", 399, &[]),
+                    value("(empty)", 1, &[("10.1.0.9:6411", "orders-17")]),
+                ],
+            },
+        ];
+        let config = FleetConfig {
+            instances: 400,
+            same: 212,
+            settings,
+            silent: Vec::new(),
+        };
+        let expected = "\
+SETTING    VALUE           INSTANCES  WHERE
+maxmemory  12800mb               398
+           16gb                    2  10.1.0.4:6407 10.2.0.4:6407 (sigma-server067)
+save       3600 1 300 100        399
+           (empty)                 1  10.1.0.9:6411 (orders-17)
+212 settings are the same on all 400 instances; port, dir and others that must differ are left out.
+";
+        assert_eq!(show(&config), expected);
+    }
+
+    #[test]
+    fn every_setting_that_a_fleet_can_have_is_listed_with_its_names_and_values() {
+        let text = settable();
+        for row in redis_settings::TABLE {
+            let mut line = text.lines().filter(|line| line.split(' ').next() == Some(row.name));
+            let line = line.next().unwrap_or_else(|| panic!("{} is not listed", row.name));
+            for part in [row.since, row.first_name, &row.kind.to_string()] {
+                assert!(line.contains(part), "{line}: {part}");
+            }
+        }
+        assert_eq!(text.lines().count(), redis_settings::TABLE.len() + 1);
+        let manual = include_str!("../../../../docs/redis-settings.md");
+        assert!(
+            manual.contains("cfgserver config --list"),
+            "the manual leads to the list"
+        );
+    }
+
+    #[test]
+    fn many_instances_are_counted() {
+        let all = [
+            ("10.1.0.1:1", "a"),
+            ("10.1.0.1:2", "b"),
+            ("10.1.0.1:3", "b"),
+            ("10.1.0.1:4", "b"),
+            ("10.1.0.1:5", "c"),
+        ];
+        assert_eq!(
+            places(&value("x", 90, &all)),
+            "10.1.0.1:1 (a), 10.1.0.1:2 10.1.0.1:3 10.1.0.1:4 (b) and 86 more (--json)"
+        );
+    }
+}

@@ -1,0 +1,100 @@
+//! `cfgserver split`: asks a node for a pool, and prints the servers that give it more groups, for the fleet file.
+
+mod servers;
+
+use std::fmt::Write as _;
+
+use cfgserver_client::ask::{DONE, block_on};
+use cfgserver_client::login::Nodes;
+use cfgserver_client::terminal::say_plainly;
+use cfgserver_model::Address;
+use cfgserver_model::pools::Topology;
+use clap::Args;
+use servers::{FileServer, more_servers};
+
+pub const HELP: &str = "\
+Examples:
+  cfgserver split sigma                       # twice as many servers; fill in their addresses, then cfgserver plan FILE
+  cfgserver split sigma --server server007    # only this one has grown too large
+  cfgserver split sigma --instances 10.1.0.21:6401,10.1.0.21:6402,10.2.0.21:6401,10.2.0.21:6402
+
+Nothing changes yet: the lines belong into the fleet file. Apply it, and the new servers take their keys along.
+Exit codes: 0 printed, 1 refused, 64 invalid command line.";
+
+#[derive(Debug, Args)]
+pub struct SplitOptions {
+    #[arg(value_name = "POOL")]
+    pool: String,
+    /// How many times as many groups there are to be
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u64).range(2..=16))]
+    times: u64,
+    /// Split only this server
+    #[arg(long, value_name = "SERVER")]
+    server: Option<String>,
+    /// The instances of the new groups, empty and running: first one for each group, then the next one for each
+    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
+    instances: Vec<Address>,
+}
+
+/// Instances of a group, if they are yet to be filled in.
+const COPIES: usize = 2;
+
+/// Prints the lines; returns the exit code.
+pub fn run(options: &SplitOptions, nodes: &Nodes) -> anyhow::Result<u8> {
+    let words = ["CFG", "TOPOLOGY", &options.pool];
+    let pool = block_on(nodes.document::<Topology>(&words))?;
+    let servers = pool.and_then(|pool| more_servers(&pool, options.times as usize, options.server.as_deref()));
+    match servers.and_then(|servers| lines(options, &servers)) {
+        Ok(text) => {
+            say_plainly(&text);
+            Ok(DONE)
+        }
+        Err(why) => Ok(nodes.refused(&why)),
+    }
+}
+
+/// The piece of the fleet file.
+fn lines(options: &SplitOptions, servers: &[FileServer]) -> Result<String, String> {
+    let new = servers.iter().filter(|server| server.group.is_none()).count();
+    let given = &options.instances;
+    if !given.is_empty() && !given.len().is_multiple_of(new) {
+        let given = given.len();
+        return Err(format!(
+            "{new} new groups cannot have {given} instances: give each the same number"
+        ));
+    }
+    let (pool, is_known) = (&options.pool, servers.iter().any(|server| server.is_known));
+    let how = if is_known {
+        "in place of the lines that they have now"
+    } else {
+        "behind the others"
+    };
+    let mut text = format!("# Put these servers into [pools.{pool}], {how}. Then: cfgserver plan FILE\n");
+    let mut place = 0;
+    for server in servers {
+        let weight = match server.weight {
+            1 => String::new(),
+            weight => format!(", weight = {weight}"),
+        };
+        let group = match &server.group {
+            Some(group) => format!("group = \"{group}\""),
+            None => {
+                place += 1;
+                format!("instances = [{}]", instances(given, place - 1, new).join(", "))
+            }
+        };
+        let part_of = server.part_of.as_ref().map(|whole| format!(", part-of = \"{whole}\""));
+        let part_of = part_of.unwrap_or_default();
+        _ = writeln!(text, "  {{ name = \"{}\"{part_of}{weight}, {group} }},", server.name);
+    }
+    Ok(text)
+}
+
+/// The instances of one of the new groups. Neighbours in the list are likely to be on one host, and go to different groups.
+fn instances(given: &[Address], place: usize, groups: usize) -> Vec<String> {
+    if given.is_empty() {
+        return vec!["\"ADDRESS\"".to_owned(); COPIES];
+    }
+    let own = given.iter().skip(place).step_by(groups);
+    own.map(|address| format!("\"{address}\"")).collect()
+}

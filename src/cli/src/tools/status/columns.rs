@@ -1,0 +1,126 @@
+//! Tables in columns, and the head that all pictures have.
+
+use cfgserver_api::status::{MemoryUse, Source};
+use cfgserver_model::Timestamp;
+use cfgserver_model::text::{data_size, part_of, span};
+
+use crate::tools::fleet_file::Detail;
+
+/// Where the time stands in the first line.
+const TIME_COLUMN: usize = 75;
+
+/// On which side of its column a text stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Left,
+    Right,
+}
+
+/// A column: its heading, its side, and what it shows of a row.
+pub(crate) type Column<'a, Row> = (&'static str, Side, &'a dyn Fn(&Row) -> String);
+
+/// The lines of a table, none without rows: all rows, or the first `rows_max`. Columns without any content are left out. `more`
+/// says where the other rows are; `left_out` rows are not in the table at all.
+pub(crate) fn table<Row>(
+    columns: &[Column<'_, Row>],
+    rows: &[Row],
+    detail: Detail,
+    rows_max: usize,
+    more: &str,
+    left_out: u64,
+) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
+    let shown = match detail {
+        Detail::Short => rows_max.min(rows.len()),
+        Detail::Full => rows.len(),
+    };
+    let mut lines = vec![String::new(); shown + 1];
+    for (heading, side, cell) in columns {
+        let cells: Vec<String> = rows[..shown].iter().map(cell).collect();
+        if cells.iter().all(String::is_empty) {
+            continue;
+        }
+        let cells: Vec<String> = std::iter::once((*heading).to_owned()).chain(cells).collect();
+        let width = cells.iter().map(|cell| cell.chars().count()).max().unwrap_or(0);
+        for (line, cell) in lines.iter_mut().zip(cells) {
+            if !line.is_empty() {
+                line.push_str("  ");
+            }
+            line.push_str(&match side {
+                Side::Left => format!("{cell:<width$}"),
+                Side::Right => format!("{cell:>width$}"),
+            });
+        }
+    }
+    let mut text: String = lines.iter().map(|line| format!("{}\n", line.trim_end())).collect();
+    let rest = (rows.len() - shown) as u64;
+    if rest > 0 {
+        text.push_str(&format!("and {} more ({more})\n", rest + left_out));
+    } else if left_out > 0 {
+        text.push_str(&format!("and {left_out} more, which the node leaves out\n"));
+    }
+    text
+}
+
+/// The first line: what it is about, and when it was made.
+pub(super) fn head(left: &str, time: Timestamp) -> String {
+    let (date, time) = time.date_and_time();
+    let width = TIME_COLUMN - 2;
+    format!("{left:<width$}  {date} {time} UTC\n")
+}
+
+/// Since when there is no leader, and how old the picture is.
+pub(super) fn without_leader(source: &Source) -> String {
+    let node = source.node;
+    let Some(ms) = source.contact_ms else {
+        return format!("no leader; node {node} has not heard one since it started");
+    };
+    let (_, time) = Timestamp(source.time_ms.0.saturating_sub(ms)).date_and_time();
+    let since = span(ms);
+    format!("no leader for {since}; node {node} shows what it knew at {time}")
+}
+
+/// `1.2 of 2.5 TiB`; empty if nothing is known.
+pub(super) fn memory(memory: &MemoryUse) -> String {
+    match (memory.memory_used, memory.memory_limit) {
+        (0, 0) => String::new(),
+        (used, 0) => data_size(used),
+        (used, limit) => part_of(used, limit),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_has_one_unit_and_a_decimal_while_it_is_small() {
+        let shown = |memory_used, memory_limit| {
+            memory(&MemoryUse {
+                memory_used,
+                memory_limit,
+            })
+        };
+        assert_eq!(shown(0, 0), "");
+        assert_eq!(shown(1_320 << 30, 2_560 << 30), "1.2 of 2.5 TiB");
+        assert_eq!(shown(120 << 30, 125 << 30), "120 of 125 GiB");
+        assert_eq!(shown(900 << 10, 0), "900 KiB");
+        assert_eq!(shown(12, 100), "12 of 100 B");
+    }
+
+    #[test]
+    fn a_table_leaves_out_empty_columns_and_says_what_is_missing() {
+        let rows = [("orders", 48), ("a", 120), ("b", 1)];
+        let columns: &[Column<'_, (&str, u32)>] = &[
+            ("POOL", Side::Left, &|(name, _)| (*name).to_owned()),
+            ("ZONE", Side::Left, &|_| String::new()),
+            ("OK", Side::Right, &|(_, ok)| ok.to_string()),
+        ];
+        let text = table(columns, &rows, Detail::Short, 2, "--full", 5);
+        assert_eq!(text, "POOL     OK\norders   48\na       120\nand 6 more (--full)\n");
+        let text = table(columns, &rows, Detail::Full, 2, "--full", 0);
+        assert_eq!(text.lines().count(), 4, "{text}");
+    }
+}

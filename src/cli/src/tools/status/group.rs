@@ -1,0 +1,135 @@
+//! All about one group, as people read it.
+
+use std::fmt::Write;
+
+use cfgserver_api::status::{GroupHealth, GroupStatus, InstanceRow, InstanceState, IsolatedPrimary};
+use cfgserver_model::text::{data_size, span};
+
+use super::columns::{Column, Side, head, memory, table, without_leader};
+use super::show::in_words;
+use crate::tools::fleet_file::Detail;
+
+/// The group, and the reply to `CFG EXPLAIN`.
+pub fn show_group(status: &GroupStatus, explained: &[String]) -> String {
+    let mut text = head(&headline(status), status.source.time_ms);
+    if !status.source.is_current() {
+        _ = writeln!(text, "{}", without_leader(&status.source));
+    }
+    let servers: Vec<String> = status
+        .servers
+        .iter()
+        .map(|row| format!("{} of pool {}", row.server, row.pool))
+        .collect();
+    let servers = if servers.is_empty() {
+        "used by no pool".to_owned()
+    } else {
+        servers.join(", ")
+    };
+    _ = writeln!(text, "revision {}, {servers}\n", status.source.revision);
+    if status.condition.health != GroupHealth::Ok {
+        for reason in &status.refuses_writes {
+            _ = writeln!(text, "!  refuses writes: {reason}");
+        }
+    }
+    for warning in &status.warnings {
+        _ = writeln!(text, "!  {warning}");
+    }
+    text.push_str(&instances(&status.instances));
+    text.push_str("\nFailover\n");
+    for line in explained {
+        _ = writeln!(text, "  {line}");
+    }
+    if status.instances.len() > 1 {
+        text.push_str("\nIf the primary is cut off\n");
+        text.push_str(&cut_off(status));
+    }
+    text
+}
+
+fn headline(status: &GroupStatus) -> String {
+    let (name, condition) = (&status.name, &status.condition);
+    let state = in_words(condition.health).to_uppercase();
+    let since = condition.down_ms.map(|ms| format!(" for {}", span(ms)));
+    match condition.health {
+        GroupHealth::Ok if !status.refuses_writes.is_empty() => {
+            format!("{name} REFUSES WRITES: {}", status.refuses_writes.join("; "))
+        }
+        GroupHealth::Ok => format!("{name} {state}"),
+        _ => format!("{name} {state}{}: {}", since.unwrap_or_default(), condition.reason),
+    }
+}
+
+fn instances(rows: &[InstanceRow]) -> String {
+    let if_up = |row: &InstanceRow, text: String| match row.state {
+        InstanceState::Up => text,
+        _ => String::new(),
+    };
+    let columns: &[Column<'_, InstanceRow>] = &[
+        ("INSTANCE", Side::Left, &|row| row.address.clone()),
+        ("HOST NAME", Side::Left, &|row| row.host_name.clone()),
+        ("ZONE", Side::Left, &|row| row.zone.clone()),
+        ("ROLE", Side::Left, &|row| role(row).to_owned()),
+        ("BEHIND", Side::Right, &|row| {
+            row.behind_bytes.map_or_else(String::new, data_size)
+        }),
+        ("KEYS", Side::Right, &|row| {
+            if_up(row, row.keys.map_or_else(String::new, |keys| keys.to_string()))
+        }),
+        ("MEMORY", Side::Left, &|row| if_up(row, memory(&row.memory))),
+        ("VERSION", Side::Left, &|row| row.version.clone()),
+        ("STATE", Side::Left, &state),
+    ];
+    table(columns, rows, Detail::Full, rows.len(), "", 0)
+}
+
+pub(super) fn role(row: &InstanceRow) -> &'static str {
+    match (row.is_primary, row.is_bridge) {
+        (true, _) => "primary",
+        (false, true) => "bridge",
+        (false, false) => "replica",
+    }
+}
+
+pub(super) fn state(row: &InstanceRow) -> String {
+    let answers = match row.state {
+        InstanceState::Up => "up".to_owned(),
+        InstanceState::Down => format!("down for {}", span(row.down_ms.unwrap_or_default())),
+        InstanceState::Refuses => "refuses the login of the node, or has too many clients".to_owned(),
+        InstanceState::Unknown => "not seen yet".to_owned(),
+    };
+    let successor = match (row.is_primary, row.state, row.unfit.as_str()) {
+        (false, InstanceState::Up, "") => ", could take over".to_owned(),
+        (false, InstanceState::Up, unfit) => format!(", cannot take over: {unfit}"),
+        _ => String::new(),
+    };
+    let error = match row.last_error.as_str() {
+        "" => String::new(),
+        error => format!("; last error: {error}"),
+    };
+    format!("{answers}{successor}{error}")
+}
+
+fn cut_off(status: &GroupStatus) -> String {
+    let next = match status.held_back.as_str() {
+        "" => format!(
+            "The group has a new primary after about {}.",
+            span(status.down_after_ms)
+        ),
+        why => format!("The nodes would not replace it: {why}."),
+    };
+    match status.isolated_primary {
+        IsolatedPrimary::TakesWrites => format!(
+            "  min-replicas-to-write is not set. Clients that still reach the old primary go on writing to it, and lose all\n  \
+             of these writes when another one becomes the primary. {next}\n  To limit that, on every instance:\n\n      \
+             CONFIG SET min-replicas-to-write 1\n      CONFIG REWRITE\n\n  \
+             The price: a primary whose replicas are all away takes no writes.\n"
+        ),
+        IsolatedPrimary::RefusesWrites => format!(
+            "  min-replicas-to-write is set: the old primary refuses writes after min-replicas-max-lag seconds. What it took\n  \
+             until then is lost. {next}\n"
+        ),
+        IsolatedPrimary::Unknown => {
+            "  There is no INFO of the primary, which would show min-replicas-to-write.\n".to_owned()
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! What a word names if no group is called so: a further view, or one thing of the fleet.
+
+use std::net::IpAddr;
+
+use cfgserver_api::status::{FleetStatus, GroupCounts, GroupList, InstanceRow};
+use cfgserver_model::text::closest;
+
+use super::About;
+
+/// All views, for "did you mean".
+const VIEWS: [&str; 10] = [
+    "groups",
+    "hosts",
+    "nodes",
+    "one-copy",
+    "one-place",
+    "pools",
+    "proxies",
+    "regions",
+    "unused",
+    "zones",
+];
+
+/// The thing of the fleet that is called so.
+pub(super) fn named(status: &FleetStatus, word: &str) -> Option<About> {
+    let view = match word {
+        "groups" => About::Groups,
+        "nodes" => About::Nodes,
+        "regions" => About::Regions,
+        "zones" => About::Zones,
+        _ => return thing(status, word),
+    };
+    Some(view)
+}
+
+fn thing(status: &FleetStatus, word: &str) -> Option<About> {
+    let name = word.to_owned();
+    let ip = word.parse::<IpAddr>().map(|ip| ip.to_canonical().to_string());
+    let host = ip.unwrap_or_default();
+    let mut proxies = status.proxies.iter().flatten();
+    let node = |id: u64, address: &str| address == word || word.strip_prefix("node-") == Some(&id.to_string());
+    if word.is_empty() {
+        None
+    } else if status.pools.iter().any(|pool| pool.name == word) {
+        Some(About::Pool(name))
+    } else if status.regions.iter().any(|region| region.name == word) {
+        Some(About::Region(name))
+    } else if status.zones.iter().any(|zone| zone.name == word) {
+        Some(About::Zone(name))
+    } else if status.hosts.iter().any(|row| row.host == host) {
+        Some(About::Host(host))
+    } else if proxies.any(|proxy| proxy.address == word) {
+        Some(About::Proxy(name))
+    } else {
+        let row = status.nodes.iter().find(|row| node(row.id, &row.address))?;
+        Some(About::Node(row.id))
+    }
+}
+
+/// The group of the instance at this address, or the address of the host that has this name. The list has the groups of the host.
+pub(super) fn on_host(list: &GroupList, word: &str) -> Option<About> {
+    let rows = list.groups.iter();
+    let mut rows = rows.flat_map(|group| group.instances.iter().map(move |row| (&group.row.name, row)));
+    if !word.contains(':') {
+        let (_, row) = rows.next()?;
+        let (host, _) = row.address.rsplit_once(':')?;
+        return Some(About::Host(host.trim_matches(['[', ']']).to_owned()));
+    }
+    let (group, _) = rows.find(|(_, row)| is_at(row, word))?;
+    Some(About::Group(group.clone()))
+}
+
+/// Whether people may call an instance so: by its address, or by its host name and port.
+pub(crate) fn is_at(row: &InstanceRow, place: &str) -> bool {
+    let port = row.address.rsplit_once(':').map_or("", |(_, port)| port);
+    let has_name = !row.host_name.is_empty();
+    row.address == place || has_name && place.eq_ignore_ascii_case(&format!("{}:{port}", row.host_name))
+}
+
+/// Why a word is not understood, and what was probably meant.
+pub(super) fn unknown(status: &FleetStatus, groups: &[&str], word: &str) -> String {
+    let names = groups.iter().copied().chain(VIEWS);
+    let names = names.chain(status.pools.iter().map(|row| row.name.as_str()));
+    let names = names.chain(status.redis_clusters.iter().map(|row| row.name.as_str()));
+    let names = names.chain(status.regions.iter().map(|row| row.name.as_str()));
+    let names = names.chain(status.zones.iter().map(|row| row.name.as_str()));
+    let names = names.chain(status.hosts.iter().map(|row| row.host.as_str()));
+    let names: Vec<&str> = names.filter(|name| !name.is_empty()).collect();
+    // A part of a name is rather meant than another word that is like it. Two letters are in many names.
+    let with_it = names.iter().copied().find(|name| word.len() > 2 && name.contains(word));
+    let hint = match with_it.or_else(|| closest(word, names.iter().copied())) {
+        Some(meant) => format!("did you mean {meant}?"),
+        None => format!("there are the views {}", VIEWS.join(", ")),
+    };
+    format!("there is no such group, pool, host, zone or region as '{word}': {hint}")
+}
+
+/// The picture with the rows of one thing alone.
+pub(super) fn only(mut status: FleetStatus, about: &About) -> FleetStatus {
+    match about {
+        About::Pool(name) => {
+            status.pools.retain(|row| row.name == *name);
+            status.without_pool = GroupCounts::default();
+            status.left_out.pools = 0;
+            if let Some(proxies) = &mut status.proxies {
+                proxies.retain(|proxy| proxy.pools.iter().any(|pool| pool.name == *name));
+            }
+        }
+        About::Region(name) => status.regions.retain(|row| row.name == *name),
+        About::Zone(name) => {
+            status.zones.retain(|row| row.name == *name);
+            status.hosts.retain(|row| row.zone == *name);
+        }
+        About::Host(host) => {
+            status.hosts.retain(|row| row.host == *host);
+            status.left_out.hosts = 0;
+        }
+        About::Proxy(address) => {
+            if let Some(proxies) = &mut status.proxies {
+                proxies.retain(|proxy| proxy.address == *address);
+            }
+        }
+        About::Node(id) => status.nodes.retain(|row| row.id == *id),
+        _ => {}
+    }
+    status
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_api::status::{GroupRow, HostRow, ListedGroup, NodeRow, PoolRow, RegionRow, ZoneRow};
+
+    use super::*;
+
+    fn fleet() -> FleetStatus {
+        let text = str::to_owned;
+        FleetStatus {
+            pools: vec![
+                PoolRow {
+                    name: text("sigma"),
+                    ..PoolRow::default()
+                },
+                PoolRow {
+                    name: text("b"),
+                    ..PoolRow::default()
+                },
+            ],
+            zones: ["a", "b"]
+                .map(|name| ZoneRow {
+                    name: text(name),
+                    ..ZoneRow::default()
+                })
+                .into(),
+            regions: vec![RegionRow {
+                name: text("nj"),
+                ..RegionRow::default()
+            }],
+            hosts: [("10.1.0.7", "a"), ("::7", "b")]
+                .map(|(host, zone)| HostRow {
+                    host: text(host),
+                    zone: text(zone),
+                    ..HostRow::default()
+                })
+                .into(),
+            nodes: vec![NodeRow {
+                id: 3,
+                address: text("n3:26379"),
+                ..NodeRow::default()
+            }],
+            ..FleetStatus::default()
+        }
+    }
+
+    #[test]
+    fn everything_that_has_a_name_is_found() {
+        let status = fleet();
+        for (word, about) in [
+            ("nodes", About::Nodes),
+            ("sigma", About::Pool("sigma".to_owned())),
+            ("nj", About::Region("nj".to_owned())),
+            ("a", About::Zone("a".to_owned())),
+            ("b", About::Pool("b".to_owned())),
+            ("10.1.0.7", About::Host("10.1.0.7".to_owned())),
+            ("0:0::7", About::Host("::7".to_owned())),
+            ("n3:26379", About::Node(3)),
+            ("node-3", About::Node(3)),
+        ] {
+            assert_eq!(named(&status, word), Some(about), "{word}");
+        }
+        assert!(
+            ["", "sigm", "10.1.0.8", "node-4"]
+                .iter()
+                .all(|word| named(&status, word).is_none())
+        );
+        let zone = only(status, &About::Zone("a".to_owned()));
+        assert!(
+            zone.hosts.len() == 1 && zone.hosts[0].host == "10.1.0.7",
+            "{:?}",
+            zone.hosts
+        );
+    }
+
+    #[test]
+    fn an_instance_leads_to_its_group_and_a_host_name_to_the_host() {
+        let instance = |address: &str| InstanceRow {
+            address: address.to_owned(),
+            host_name: "redis-7.example".to_owned(),
+            ..InstanceRow::default()
+        };
+        let group = |name: &str, address| ListedGroup {
+            row: GroupRow {
+                name: name.to_owned(),
+                ..GroupRow::default()
+            },
+            instances: vec![instance(address)],
+            ..ListedGroup::default()
+        };
+        let list = GroupList {
+            groups: vec![group("one", "10.1.0.7:6401"), group("two", "10.1.0.7:6402")],
+            ..GroupList::default()
+        };
+        let two = Some(About::Group("two".to_owned()));
+        assert_eq!(on_host(&list, "10.1.0.7:6402"), two);
+        assert_eq!(on_host(&list, "Redis-7.example:6402"), two);
+        assert_eq!(
+            on_host(&list, "redis-7.example"),
+            Some(About::Host("10.1.0.7".to_owned()))
+        );
+        assert_eq!(on_host(&list, "10.1.0.7:6403"), None);
+    }
+
+    #[test]
+    fn a_name_that_is_nearly_right_is_recognised() {
+        let status = fleet();
+        for (word, meant) in [
+            ("orders-2", "did you mean orders-1?"),
+            ("sigam", "did you mean sigma?"),
+            ("node", "did you mean nodes?"),
+            ("sessions", "did you mean cache-sessions-server001?"),
+            ("something", "there are the views groups, hosts, "),
+        ] {
+            let text = unknown(&status, &["orders-1", "cache-sessions-server001"], word);
+            assert!(text.contains(meant), "{text}");
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Connects a tool to a node or a Sentinel, logs it in there, and explains replies that refuse its login.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::bail;
+use bytes::Bytes;
+use cfgserver_io::complain;
+use cfgserver_io::secret::Secret;
+use cfgserver_io::tls::TlsClient;
+use cfgserver_model::HostPort;
+use cfgserver_model::resp::Reply;
+use cfgserver_redis::{Link, LinkError, auth, request};
+use cfgserver_state::sentinel::errors::ReplyKind;
+
+use crate::replies::{OF_NODES, OF_REDIS, OF_SENTINELS, ReplyError, check_kind};
+use crate::terminal::say_plainly;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Login {
+    /// User name; empty for the default user.
+    pub user: String,
+    pub password: Option<Secret>,
+    /// How to connect by TLS; `None` for a plain connection.
+    pub tls: Option<TlsClient>,
+}
+
+/// Nodes of one cluster: the first one that answers is asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Nodes {
+    pub places: Vec<HostPort>,
+    /// The commands that ask nodes, each with the options by which it asks these ones. None if the shell of the operator names
+    /// them: there, every command finds them.
+    pub typed_for: BTreeMap<String, String>,
+    pub login: Login,
+}
+
+impl Nodes {
+    /// A text whose commands ask the same nodes as this one did. One that does so already stays as it is.
+    pub fn typed(&self, text: &str) -> String {
+        const PROGRAM: &str = "cfgserver ";
+        let mut parts = text.split(PROGRAM);
+        let mut typed = parts.next().unwrap_or_default().to_owned();
+        for part in parts {
+            typed.push_str(PROGRAM);
+            let ends = |rest: &str| !rest.starts_with(|letter: char| letter.is_ascii_lowercase() || letter == '-');
+            let is_it = |(command, _): &(&String, &String)| part.strip_prefix(command.as_str()).is_some_and(ends);
+            let command = self
+                .typed_for
+                .iter()
+                .filter(is_it)
+                .max_by_key(|(command, _)| command.len());
+            let (command, options) = command.map_or(("", ""), |(command, options)| (command, options));
+            let rest = &part[command.len()..];
+            typed.push_str(command);
+            if !rest.starts_with(options) {
+                typed.push_str(options);
+            }
+            typed.push_str(rest);
+        }
+        typed
+    }
+
+    /// Prints a text for people, with commands that can be typed.
+    pub fn say(&self, text: &str) {
+        say_plainly(&self.typed(text));
+    }
+
+    /// The same on standard error.
+    pub fn complain(&self, text: &str) {
+        complain!("{}", self.typed(text));
+    }
+
+    /// What the first node gives for which `ask` has no error.
+    pub async fn first<T>(&self, ask: impl AsyncFn(&HostPort) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let (mut faults, mut is_stranger) = (Vec::new(), false);
+        for place in &self.places {
+            match ask(place).await {
+                Ok(answer) => return Ok(answer),
+                Err(fault) => {
+                    is_stranger |= matches!(fault.downcast_ref(), Some(ReplyError::NotANode(_)));
+                    faults.push(format!("the node at {place}: {fault:#}"));
+                }
+            }
+        }
+        let advice = if is_stranger { ": name a node with --node" } else { "" };
+        bail!("{}{advice}", faults.join("; "))
+    }
+}
+
+impl Login {
+    /// The AUTH request; `None` without a password.
+    pub fn request(&self) -> Option<Vec<Bytes>> {
+        auth(&self.user, self.password.as_ref()?.bytes())
+    }
+
+    /// What is wrong with the login, if a node has refused a request because of it. `option` names the password's file.
+    pub fn explain(&self, refusal: &str, option: &str) -> Option<String> {
+        let user = match self.user.as_str() {
+            "" => "default",
+            user => user,
+        };
+        let kind = ReplyKind::of(refusal);
+        if kind.asks_for_login() && self.password.is_some() {
+            let of_user = option.replace("password-file", "user");
+            return Some(format!(
+                "the node refuses user {user} with this password: name another one with {of_user}"
+            ));
+        }
+        Some(match kind {
+            _ if kind.asks_for_login() => format!("the node asks for a password: {option}"),
+            ReplyKind::WrongPassword => format!("the node refuses user {user} or the password: {option}"),
+            ReplyKind::NotPermitted => format!("user {user} lacks a permission: {refusal}"),
+            _ => return None,
+        })
+    }
+
+    /// Connects to a node. Another server is sent no login, and nothing else. The login goes with the first request.
+    pub async fn dial(&self, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
+        self.dial_kind(OF_NODES, place, limit).await
+    }
+
+    /// The same with a server that knows this word, such as [`OF_SENTINELS`].
+    pub async fn dial_kind(&self, word: &'static str, place: &HostPort, limit: Duration) -> anyhow::Result<Link> {
+        let mut link = Link::dial(place, self.tls.as_ref(), None, limit).await?;
+        let replies = link.call(&[request([word])], limit).await;
+        let checked = match replies.as_deref() {
+            Ok([reply]) => check_kind(word, reply),
+            Ok(_) | Err(LinkError::Protocol(_)) => check_kind(word, &Reply::Null),
+            Err(error) => return Err(error.clone().into()),
+        };
+        if checked == Err(ReplyError::NotANode(OF_REDIS)) {
+            return Err(kind_of_redis(&mut link, limit).await.into());
+        }
+        checked?;
+        link.log_in(self.request());
+        Ok(link)
+    }
+
+    /// What is wrong with the login, if a node has refused one of the first `needed` requests because of it. `option` names
+    /// the password's file.
+    pub fn refused(&self, answers: &Result<Vec<Reply>, LinkError>, needed: usize, option: &str) -> Option<String> {
+        match answers {
+            Ok(answers) => {
+                let mut refusals = answers.iter().take(needed).filter_map(error_text);
+                refusals.find_map(|refusal| self.explain(refusal, option))
+            }
+            Err(LinkError::Auth(refusal)) => self.explain(refusal, option),
+            Err(_) => None,
+        }
+    }
+}
+
+/// Names a server that does not know the request of nodes: a Redis server does not know that of Sentinels either.
+async fn kind_of_redis(link: &mut Link, limit: Duration) -> ReplyError {
+    let replies = link.call(&[request([OF_SENTINELS])], limit).await;
+    let is_sentinel = matches!(replies.as_deref(), Ok([reply]) if check_kind(OF_SENTINELS, reply).is_ok());
+    ReplyError::NotANode(match is_sentinel {
+        true => "a Redis Sentinel replies there",
+        false => "a Redis server replies there",
+    })
+}
+
+pub fn error_text(answer: &Reply) -> Option<&str> {
+    match answer {
+        Reply::Error(text) => Some(text.as_ref()),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_to_type_names_the_nodes_as_it_takes_them() {
+        let typed_for = [
+            ("status", " --node a:1"),
+            ("region", " --node a:1"),
+            ("region switch", " --node a:1"),
+        ];
+        let typed_for = typed_for.into_iter().chain([("import", " --to a:1")]);
+        let nodes = Nodes {
+            places: Vec::new(),
+            typed_for: typed_for
+                .map(|(command, options)| (command.to_owned(), options.to_owned()))
+                .collect(),
+            login: Login::default(),
+        };
+        for (text, typed) in [
+            (
+                "(to end it: cfgserver import --mode manage)",
+                "(to end it: cfgserver import --to a:1 --mode manage)",
+            ),
+            ("see cfgserver status", "see cfgserver status --node a:1"),
+            ("cfgserver region switch nj", "cfgserver region switch --node a:1 nj"),
+            (
+                "cfgserver region, cfgserver status g",
+                "cfgserver region --node a:1, cfgserver status --node a:1 g",
+            ),
+            (
+                "cfgserver serve; a cfgserver node; cfgserver statuses",
+                "cfgserver serve; a cfgserver node; cfgserver statuses",
+            ),
+        ] {
+            assert_eq!(nodes.typed(text), typed);
+            assert_eq!(nodes.typed(typed), typed, "once is enough");
+        }
+    }
+
+    #[test]
+    fn a_refusal_because_of_the_login_names_the_option_to_set() {
+        let login = Login {
+            user: "watcher".to_owned(),
+            ..Login::default()
+        };
+        let explained = |refusal| login.explain(refusal, "--to-password-file");
+        assert_eq!(
+            explained("NOAUTH Authentication required."),
+            Some("the node asks for a password: --to-password-file".to_owned())
+        );
+        let wrong = explained("WRONGPASS invalid username-password pair or user is disabled.");
+        assert!(wrong.is_some_and(|text| text.contains("watcher") && text.ends_with("--to-password-file")));
+        let lacking = explained("NOPERM User watcher has no permissions to run the 'cfg|groups' command");
+        assert!(lacking.is_some_and(|text| text.contains("'cfg|groups'")));
+        assert_eq!(explained("LOADING the node is starting"), None);
+        let without_name = Login {
+            password: Some(Secret::new(b"secret")),
+            ..Login::default()
+        };
+        let text = without_name.explain("NOAUTH Authentication required.", "--node-password-file");
+        assert!(text.is_some_and(|text| text.ends_with("--node-user")));
+    }
+}

@@ -1,0 +1,151 @@
+//! Reads the replies of nodes and Sentinels, for the agent, the import and the status.
+//!
+//! Any program may listen at a configured address: a reply is checked before its values are used.
+
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, GroupName};
+use cfgserver_state::sentinel::errors::{self, ReplyKind};
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReplyError {
+    #[error("error reply: {0}")]
+    Refused(String),
+    /// The server is still starting; the same request may succeed soon.
+    #[error("not ready: {0}")]
+    NotReady(String),
+    /// The server is something else than a node of cfgserver.
+    #[error("not a cfgserver node: {0}")]
+    NotANode(&'static str),
+    /// The reply has another form than its request has.
+    #[error("{0}")]
+    Malformed(&'static str),
+}
+
+/// The request by which a node is recognised before it is sent a login or a document. Every version replies to it before a login.
+pub const OF_NODES: &str = "CFG";
+/// The same of Sentinels.
+pub const OF_SENTINELS: &str = "SENTINEL";
+
+/// What replies at an address, if it does not know the request of nodes.
+pub(crate) const OF_REDIS: &str = "a Redis server or a Sentinel replies there";
+
+/// Whether a server knows a request that only its kind has, by the reply to the bare word. Servers of the other kinds may have the
+/// same port.
+pub fn check_kind(word: &str, reply: &Reply) -> Result<(), ReplyError> {
+    match reply {
+        reply if *reply == errors::arity(&word.to_ascii_lowercase()) => Ok(()),
+        Reply::Error(text)
+            if word == OF_SENTINELS
+                || matches!(ReplyKind::of(text), ReplyKind::TooManyClients | ReplyKind::Loading) =>
+        {
+            Err(refusal(text))
+        }
+        _ if word == OF_SENTINELS => Err(ReplyError::Malformed("another program replies there")),
+        Reply::Error(text) if ReplyKind::of(text) == ReplyKind::UnknownCommand => Err(ReplyError::NotANode(OF_REDIS)),
+        _ => Err(ReplyError::NotANode("another program replies there")),
+    }
+}
+
+/// A flat array of names and values.
+pub struct Fields<'a>(&'a Reply);
+
+impl<'a> Fields<'a> {
+    pub fn of(reply: &'a Reply) -> Result<Self, ReplyError> {
+        match reply {
+            Reply::Array(items) if items.len() % 2 == 0 => Ok(Self(reply)),
+            _ => Err(ReplyError::Malformed("an entry is not a list of names and values")),
+        }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&'a str> {
+        self.0.value(name)?.as_text()
+    }
+
+    pub fn name(&self) -> Result<GroupName, ReplyError> {
+        let name = self.get("name").and_then(|name| GroupName::new(name).ok());
+        name.ok_or(ReplyError::Malformed(
+            "a group has a name that cannot be taken over: 1 to 255 bytes of printable ASCII without space and comma",
+        ))
+    }
+
+    /// Address of the instance. With `announce-hostnames`, `ip` is a host name, and `address` has the address.
+    pub fn address(&self) -> Option<Address> {
+        let ip = self.get("address").or_else(|| self.get("ip"))?;
+        Address::parse(ip, self.get("port")?).ok()
+    }
+
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.get(name)?.parse().ok()
+    }
+}
+
+/// The lines of an `INFO` reply.
+pub struct Info<'a>(&'a str);
+
+impl<'a> Info<'a> {
+    pub fn of(reply: &'a Reply) -> Result<Self, ReplyError> {
+        match reply {
+            Reply::Error(text) => Err(refusal(text)),
+            _ => reply
+                .as_text()
+                .map(Self)
+                .ok_or(ReplyError::Malformed("the reply to INFO is not text")),
+        }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&'a str> {
+        let value = |line: &'a str| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim_end());
+        self.0.split('\n').find_map(value)
+    }
+
+    pub fn number(&self, name: &str) -> Option<u64> {
+        self.get(name)?.parse().ok()
+    }
+
+    /// Id of the node's cluster; empty while the node waits to be added to one.
+    pub fn cluster_id(&self) -> Result<String, ReplyError> {
+        let id = self.get("cluster_id").map(printable);
+        id.ok_or(ReplyError::NotANode("its INFO has no cluster_id"))
+    }
+}
+
+pub fn list<'a>(reply: &'a Reply, what: &'static str) -> Result<&'a [Reply], ReplyError> {
+    match reply {
+        Reply::Array(items) => Ok(items),
+        Reply::Error(text) => Err(refusal(text)),
+        _ => Err(ReplyError::Malformed(what)),
+    }
+}
+
+pub fn refusal(text: &str) -> ReplyError {
+    match ReplyKind::of(text) {
+        ReplyKind::Loading => ReplyError::NotReady(printable(text)),
+        _ => ReplyError::Refused(printable(text)),
+    }
+}
+
+/// Text from another server, shortened and without control characters, so that it fits into one line of output.
+pub fn printable(text: &str) -> String {
+    const LETTERS_MAX: usize = 160;
+    let shown = |letter: char| if letter.is_control() { ' ' } else { letter };
+    text.chars().take(LETTERS_MAX).map(shown).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_is_recognised_before_a_login() {
+        let check = |text: &'static str| check_kind(OF_NODES, &Reply::error(text)).map_err(|fault| fault.to_string());
+        assert_eq!(check("ERR wrong number of arguments for 'cfg' command"), Ok(()));
+        let redis = check("ERR unknown command 'CFG', with args beginning with: ");
+        assert!(redis.is_err_and(|fault| fault.contains("a Redis server or a Sentinel")));
+        assert!(check("NOAUTH Authentication required.").is_err() && check_kind(OF_NODES, &Reply::OK).is_err());
+        let full = check("ERR max number of clients reached");
+        let sentinel = Reply::error("ERR wrong number of arguments for 'sentinel' command");
+        assert_eq!(check_kind(OF_SENTINELS, &sentinel), Ok(()));
+        assert!(check_kind(OF_SENTINELS, &Reply::error("ERR unknown command 'SENTINEL'")).is_err());
+        assert_eq!(full, Err("error reply: ERR max number of clients reached".to_owned()));
+    }
+}

@@ -1,0 +1,56 @@
+//! How a tool speaks TLS with the nodes.
+
+use std::path::PathBuf;
+
+use cfgserver_io::tls::{CertificateFiles, Tls, TlsClient, TlsFileError, TlsFiles};
+
+/// A certificate and its key, or neither. The error names what is missing.
+pub fn pair(certificate: Option<PathBuf>, key: Option<PathBuf>) -> Result<Option<CertificateFiles>, &'static str> {
+    match (certificate, key) {
+        (None, None) => Ok(None),
+        (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
+        _ => Err("tls-cert-file and tls-key-file belong together"),
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsOptions {
+    /// Certificates of the trusted CAs.
+    pub ca: PathBuf,
+    /// Certificate and key of the tool, if the nodes ask for one.
+    pub certificate: Option<CertificateFiles>,
+    /// Name that the certificates of the nodes must have; empty for any.
+    pub name: String,
+}
+
+impl TlsOptions {
+    /// The options, when TLS is asked for. The error names what is missing.
+    pub fn checked(
+        tls: bool,
+        ca: Option<PathBuf>,
+        certificate: Option<PathBuf>,
+        key: Option<PathBuf>,
+        name: Option<String>,
+    ) -> Result<Option<Self>, &'static str> {
+        let certificate = pair(certificate, key)?;
+        match (tls, ca) {
+            (true, Some(ca)) => Ok(Some(Self {
+                ca,
+                certificate,
+                name: name.unwrap_or_default(),
+            })),
+            (true, None) => Err("tls needs tls-ca-cert-file, the CAs that are trusted"),
+            (false, None) if certificate.is_none() && name.is_none() => Ok(None),
+            (false, _) => Err("the options for certificates need tls"),
+        }
+    }
+
+    pub fn client(&self) -> Result<TlsClient, TlsFileError> {
+        let files = TlsFiles {
+            client: self.certificate.clone(),
+            ca: Some(self.ca.clone()),
+            ..TlsFiles::default()
+        };
+        Ok(TlsClient::new(Tls::load(files)?, &self.name))
+    }
+}

@@ -1,0 +1,173 @@
+//! Parsers of what a node of a Redis Cluster replies: `CLUSTER NODES`, `CLUSTER INFO`, and its settings.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::resp::Reply;
+use cfgserver_model::text::shortened;
+use cfgserver_model::{
+    Address, Age, ClusterInfo, ClusterNodeId, ClusterSettings, ClusterView, Failing, NodeLine, RedisCluster, SlotMark,
+    Slots,
+};
+
+/// Bytes of an unreadable line that an error shows.
+const SHOWN_BYTES: usize = 100;
+
+/// Why a reply to `CLUSTER NODES` is no view. A view that lacks a line would show slots without an owner.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ViewError {
+    #[error("a line of CLUSTER NODES cannot be read: {0:?}")]
+    Line(String),
+    #[error("CLUSTER NODES does not name the node itself once")]
+    Myself,
+    #[error("CLUSTER NODES has more than {} nodes", RedisCluster::NODES_MAX)]
+    TooMany,
+}
+
+/// One line with what only the line of the node itself has.
+struct Line {
+    id: ClusterNodeId,
+    node: NodeLine,
+    is_own: bool,
+    is_handshake: bool,
+    marks: BTreeMap<u16, SlotMark>,
+}
+
+pub fn parse_cluster_nodes(text: &str) -> Result<ClusterView, ViewError> {
+    let (mut own, mut others, mut has_handshake) = (None, BTreeMap::new(), false);
+    for text in text.lines().filter(|line| !line.trim().is_empty()) {
+        let line = read_line(text).ok_or_else(|| ViewError::Line(shortened(text, SHOWN_BYTES).to_owned()))?;
+        if line.is_handshake {
+            has_handshake = true;
+        } else if !line.is_own {
+            others.insert(line.id, line.node);
+        } else if own.replace(line).is_some() {
+            return Err(ViewError::Myself);
+        }
+        if others.len() >= RedisCluster::NODES_MAX {
+            return Err(ViewError::TooMany);
+        }
+    }
+    let Line { id, node, marks, .. } = own.ok_or(ViewError::Myself)?;
+    Ok(ClusterView {
+        id,
+        own: node,
+        others,
+        marks,
+        has_handshake,
+    })
+}
+
+/// `id ip:port@bus[,hostname...] flags primary ping pong epoch link slots...`
+fn read_line(text: &str) -> Option<Line> {
+    let mut words = text.split_ascii_whitespace();
+    let id = ClusterNodeId::new(words.next()?)?;
+    let (address, bus_port) = read_place(words.next()?)?;
+    let flags: Vec<&str> = words.next()?.split(',').collect();
+    let has = |flag: &str| flags.contains(&flag);
+    let primary = match words.next()? {
+        "-" => None,
+        id => Some(ClusterNodeId::new(id)?),
+    };
+    let epoch = words.nth(2)?.parse().ok()?;
+    words.next().filter(|link| link.ends_with("connected"))?;
+    let (mut slots, mut marks) = (Vec::new(), BTreeMap::new());
+    for word in words {
+        match word.strip_prefix('[') {
+            Some(mark) => marks.extend([read_mark(mark)?]),
+            None => slots.push(read_range(word)?),
+        }
+    }
+    let failing = match (has("fail"), has("fail?") || has("noaddr")) {
+        (true, _) => Failing::Failed,
+        (false, true) => Failing::Suspected,
+        (false, false) => Failing::No,
+    };
+    let node = NodeLine {
+        address,
+        bus_port,
+        primary,
+        epoch,
+        failing,
+        slots: slots.into_iter().collect(),
+    };
+    Some(Line {
+        id,
+        node,
+        is_own: has("myself"),
+        is_handshake: has("handshake"),
+        marks,
+    })
+}
+
+/// An IPv6 address has no brackets, and a node that has met no other one does not know its own.
+fn read_place(word: &str) -> Option<(Option<Address>, Option<u16>)> {
+    let place = word.split(',').next()?;
+    let (place, bus_port) = match place.split_once('@') {
+        Some((place, port)) => (place, Some(port.parse().ok()?)),
+        None => (place, None),
+    };
+    let (ip, port) = place.rsplit_once(':')?;
+    port.parse::<u16>().ok()?;
+    Some((Address::parse(ip, port).ok(), bus_port))
+}
+
+/// `slot->-id]` or `slot-<-id]`
+fn read_mark(word: &str) -> Option<(u16, SlotMark)> {
+    let (slot, _) = read_range(word.split('-').next()?)?;
+    Some(match word.strip_suffix(']')?.split_once("->-") {
+        Some((_, to)) => (slot, SlotMark::Migrating(ClusterNodeId::new(to)?)),
+        None => (slot, SlotMark::Importing),
+    })
+}
+
+pub(super) fn read_range(word: &str) -> Option<(u16, u16)> {
+    let (first, last) = word.split_once('-').unwrap_or((word, word));
+    let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+    (first <= last && last < Slots::COUNT).then_some((first, last))
+}
+
+/// `None` if the text is no reply to `CLUSTER INFO`.
+pub fn parse_cluster_info(text: &str) -> Option<ClusterInfo> {
+    let (mut info, mut has_state) = (ClusterInfo::default(), false);
+    for (name, value) in text.lines().filter_map(|line| line.split_once(':')) {
+        let number = || value.parse().unwrap_or(0);
+        match name.strip_prefix("cluster_").unwrap_or_default() {
+            "state" => (info.is_ok, has_state) = (value == "ok", true),
+            "current_epoch" => info.current_epoch = number(),
+            "my_epoch" => info.own_epoch = number(),
+            "stats_messages_auth-req_sent" => info.has_stood = number() > 0,
+            "slot_migration_active_tasks" => info.migrations = number(),
+            "known_nodes" | "size" => info.counts.push(number()),
+            name if name.starts_with("slots_") || name.starts_with("nodes_") => info.counts.push(number()),
+            _ => {}
+        }
+    }
+    has_state.then_some(info)
+}
+
+/// The reply to `CONFIG GET cluster-*`, which may be a refusal.
+pub fn parse_cluster_settings(reply: &Reply) -> ClusterSettings {
+    let text = |name: &str| reply.value(name)?.as_text();
+    let number = |name: &str| text(name)?.parse().ok();
+    let flag = |name: &str| text(name).map(|value| value == "yes");
+    ClusterSettings {
+        node_timeout_ms: number("cluster-node-timeout"),
+        validity_factor: number("cluster-replica-validity-factor").or_else(|| number("cluster-slave-validity-factor")),
+        replicas_migrate: flag("cluster-allow-replica-migration"),
+        needs_all_slots: flag("cluster-require-full-coverage"),
+        never_stands: flag("cluster-replica-no-failover").or_else(|| flag("cluster-slave-no-failover")),
+    }
+}
+
+/// The ages of the youngest and of the oldest connection in a reply to `CLIENT LIST`.
+pub fn connection_ages(reply: &Reply) -> Option<(Age, Age)> {
+    let words = reply.as_text()?.split_ascii_whitespace();
+    let ages = words.filter_map(|word| word.strip_prefix("age=")?.parse::<u64>().ok());
+    // Whole seconds by the wall clock: up to one too many.
+    let ages = ages.map(|seconds| seconds.saturating_sub(1).saturating_mul(1_000));
+    ages.clone().min().zip(ages.max())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,431 @@
+//! Failure detector of one instance: probe results in, verdict out.
+//!
+//! ```text
+//! asked, answered, refused, unable, able, informed, excuse -> FailureDetector -> judge    -> verdict
+//!                                                                            -> deadline -> time of the next verdict
+//! ```
+//!
+//! An instance is Down while at least one [`Cause`] holds; otherwise it is Up after its first acceptable reply. A node
+//! that cannot open connections itself reaches no Down verdict.
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Age, Facts, Instant, Role, RunId, Verdict};
+
+use crate::detection::Stall;
+
+/// Longest period of PING while the group has a failure or a Down vote, and of attempts to connect.
+const PERIOD_MAX_MS: Age = 1_000;
+/// Longest period of PING in a healthy group.
+const CALM_MAX_MS: Age = 3_000;
+/// PINGs within down-after, unless the shortest period allows fewer.
+const PINGS_IN_DOWN_AFTER: Age = 10;
+/// Time beyond down-after for which an instance recorded as primary may report `role:slave`. INFO is read once a
+/// second, and one report is not enough.
+const ROLE_GRACE_MS: Age = 2_000;
+
+/// Longest period of PING to a replica about which this node decides nothing.
+const DISTANT_MAX_MS: Age = 5_000;
+
+/// Period of PING and INFO to an instance that other nodes probe closely.
+pub(crate) const REMOTE_MS: Age = 60_000;
+
+/// Shortest time for which a refused login counts as a sign of life. The password is tried again once a second.
+const LOCKED_MS_MIN: Age = 2 * PERIOD_MAX_MS;
+
+/// What the verdict depends on besides the replies: settings of the group, the recorded role, and how closely this node
+/// probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DetectorRules {
+    pub recorded: Role,
+    /// Silence after which the instance is Down.
+    pub down_after_ms: Age,
+    /// Refused connections for this long make the instance Down; 0 turns that off.
+    pub refused_after_ms: Age,
+    /// A restarted primary that keeps replying LOADING for this long is Down; 0 turns that off.
+    pub reboot_down_after_ms: Age,
+    /// Shortest period of PING.
+    pub floor_ms: Age,
+    /// Longest period of PING, where it is below a second.
+    pub ceiling_ms: Age,
+    /// How closely this node probes the instance.
+    pub pace: ProbeLevel,
+}
+
+/// How closely a node probes an instance.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProbeLevel {
+    /// The group is healthy, and other nodes probe the instance closely, even if it is the primary.
+    Remote,
+    /// The group is healthy, and another node leads. A replica that was Up is probed seldom: the leader chooses
+    /// candidates by what it sees itself, and nodes vote about primaries only.
+    Distant,
+    /// The group is healthy.
+    #[default]
+    Calm,
+    /// The group is healthy, but this node has no connection to the instance or no Up verdict.
+    Near,
+    /// The group has a Down vote: replicas are probed as closely as the primary.
+    Alert,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PingAnswer {
+    /// `+PONG`
+    Pong,
+    /// `-LOADING` or `-MASTERDOWN`: alive, but not ready.
+    Busy,
+    /// The instance refuses the user or password of this node, or has no room for another client. It may well serve
+    /// others.
+    Locked,
+    /// Any other reply: the process answers, but does not serve.
+    Unacceptable,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// No acceptable reply came for down-after.
+    Silence,
+    /// The same, but the instance refuses this node, for its user or password or because it has too many clients. It
+    /// may serve others; this node cannot see that.
+    Locked,
+    /// Connections were refused for refused-after.
+    Refused,
+    /// The process was restarted and has been loading for reboot-down-after.
+    Reboot,
+    /// The instance is recorded as primary and reports `role:slave`.
+    WrongRole,
+}
+
+/// What changed with an INFO reply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Seen {
+    /// Another process replied than before.
+    pub rebooted: bool,
+    /// The role, if it differs from the last one (at first from the recorded one).
+    pub new_role: Option<Role>,
+}
+
+#[derive(Clone, Debug)]
+pub struct FailureDetector {
+    rules: DetectorRules,
+    verdict: Verdict,
+    /// Last acceptable reply.
+    ok_at: Option<Instant>,
+    /// From when silence counts.
+    silent_from: Instant,
+    /// A PING was sent or a connection attempted since the last acceptable reply.
+    asked: bool,
+    refused: Option<Streak>,
+    /// Since when this node cannot open connections, for a reason of its own.
+    unable_since: Option<Instant>,
+    /// The verdict became Unknown because of that, and no acceptable reply came since.
+    out_of_sight: bool,
+    /// When the instance last refused the login of this node.
+    locked_at: Option<Instant>,
+    wrong_role: Option<Streak>,
+    rebooted_at: Option<Instant>,
+    /// Run id and uptime of the process that replied last.
+    process: Option<(RunId, u64)>,
+    role: Role,
+    role_since: Instant,
+}
+
+/// An observation that was repeated without a break.
+#[derive(Clone, Copy, Debug)]
+struct Streak {
+    first: Instant,
+    last: Instant,
+}
+
+impl DetectorRules {
+    /// Longest time between two attempts to connect, in milliseconds: the period of PING, but at most a second.
+    pub fn retry_ms(&self) -> Age {
+        self.period_ms().min(self.slowest_ms())
+    }
+
+    fn slowest_ms(&self) -> Age {
+        self.ceiling_ms.clamp(1, PERIOD_MAX_MS)
+    }
+
+    /// Milliseconds from one PING to the next.
+    pub fn period_ms(&self) -> Age {
+        let slowest = self.slowest_ms();
+        let share_ms = self.down_after_ms / PINGS_IN_DOWN_AFTER;
+        let rarely_ms = match (self.recorded, self.pace) {
+            (_, ProbeLevel::Remote) => REMOTE_MS,
+            (Role::Replica, ProbeLevel::Distant) => self.down_after_ms.clamp(PERIOD_MAX_MS, DISTANT_MAX_MS),
+            (Role::Replica, ProbeLevel::Near) => slowest,
+            (Role::Replica, ProbeLevel::Calm) => share_ms.clamp(PERIOD_MAX_MS, CALM_MAX_MS),
+            (Role::Primary, ProbeLevel::Distant | ProbeLevel::Calm) if share_ms > PERIOD_MAX_MS => {
+                share_ms.min(CALM_MAX_MS)
+            }
+            _ => return share_ms.clamp(self.floor_ms.min(slowest), slowest),
+        };
+        // A ceiling below a second is an operator's setting, and holds at every probe level.
+        if slowest < PERIOD_MAX_MS { slowest } else { rarely_ms }
+    }
+}
+
+impl FailureDetector {
+    /// A detector without any reply; silence counts from `now`.
+    pub fn new(rules: DetectorRules, now: Instant) -> Self {
+        Self {
+            rules,
+            verdict: Verdict::Unknown,
+            ok_at: None,
+            silent_from: now,
+            asked: false,
+            refused: None,
+            unable_since: None,
+            out_of_sight: false,
+            locked_at: None,
+            wrong_role: None,
+            rebooted_at: None,
+            process: None,
+            role: rules.recorded,
+            role_since: now,
+        }
+    }
+
+    pub fn rules(&self) -> &DetectorRules {
+        &self.rules
+    }
+
+    /// Replaces the rules. If no PING was due under the old rules, the silence until now does not count under the new
+    /// ones: a replica that is promoted must not be Down before its first PING as a primary.
+    pub fn configure(&mut self, rules: DetectorRules, now: Instant) {
+        if rules == self.rules {
+            return;
+        }
+        if rules.recorded != self.rules.recorded {
+            self.wrong_role = None;
+            self.rebooted_at = None;
+        }
+        let other_limit = (rules.recorded, rules.down_after_ms) != (self.rules.recorded, self.rules.down_after_ms);
+        let comes_closer = self.rules.pace == ProbeLevel::Remote && rules.pace != ProbeLevel::Remote;
+        if !self.asked && (comes_closer || (other_limit && !self.verdict.is_down())) {
+            self.silent_from = self.silent_from.max(now);
+        }
+        self.rules = rules;
+    }
+
+    /// A PING was sent, or a connection begun.
+    pub fn asked(&mut self, now: Instant) {
+        if !self.asked && self.is_asked_rarely() {
+            // With minutes between two PINGs, silence counts from the PING, not from the last reply.
+            self.silent_from = now;
+        }
+        self.asked = true;
+    }
+
+    /// A reply to PING arrived.
+    pub fn answered(&mut self, answer: PingAnswer, now: Instant) {
+        self.able(now);
+        self.refused = None;
+        self.locked_at = (answer == PingAnswer::Locked).then_some(now);
+        if answer == PingAnswer::Pong {
+            self.rebooted_at = None;
+        }
+        if matches!(answer, PingAnswer::Pong | PingAnswer::Busy) {
+            self.ok_at = Some(now);
+            self.out_of_sight = false;
+            self.silent_from = now;
+            self.asked = false;
+        }
+    }
+
+    /// A connection was refused, or reset before any reply. Attempts that are far apart are no streak.
+    pub fn refused(&mut self, now: Instant) {
+        let gap_max_ms = 2 * self.rules.retry_ms() + PERIOD_MAX_MS;
+        self.refused = Some(Streak::extend(self.refused, now, gap_max_ms));
+    }
+
+    /// This node cannot open a connection, for example because it has no file descriptor left. Until it can, the
+    /// instance does not become Down; after down-after its verdict is Unknown.
+    pub fn unable(&mut self, now: Instant) {
+        self.unable_since.get_or_insert(now);
+    }
+
+    /// This node could open a connection, whatever the result. The time in which it could not does not count as
+    /// silence.
+    pub fn able(&mut self, now: Instant) {
+        if let Some(from) = self.unable_since.take() {
+            self.excuse(Stall { from, to: now });
+        }
+    }
+
+    /// An INFO reply arrived.
+    pub fn informed(&mut self, facts: &Facts, now: Instant) -> Seen {
+        self.refused = None;
+        let restarted = |(run_id, uptime_s): &(RunId, u64)| {
+            // A substitute for a run id may stay the same after a restart; the uptime does not.
+            let younger = !run_id.is_drawn() && facts.uptime_s < *uptime_s;
+            *run_id != facts.run_id || younger
+        };
+        let rebooted = self.process.as_ref().is_some_and(restarted);
+        if rebooted {
+            self.rebooted_at = Some(now);
+        }
+        self.process = Some((facts.run_id.clone(), facts.uptime_s));
+        let new_role = (self.role != facts.role).then_some(facts.role);
+        if new_role.is_some() {
+            self.role = facts.role;
+            self.role_since = now;
+        }
+        let wrong = self.rules.recorded == Role::Primary && facts.role == Role::Replica;
+        self.wrong_role = wrong.then(|| Streak::extend(self.wrong_role, now, Age::MAX));
+        Seen { rebooted, new_role }
+    }
+
+    /// Subtracts a stall of this node: replies that arrived meanwhile could not be read. A Down verdict from before
+    /// stays; if its cause was not silence, the silence until then has not been counted yet.
+    pub fn excuse(&mut self, stall: Stall) {
+        if defects::is_on(Mutation::StallJudged) {
+            return;
+        }
+        if self.verdict.is_down() {
+            if !matches!(self.cause(stall.from), Some(Cause::Silence | Cause::Locked)) {
+                self.silent_from = stall.excuse(self.silent_from);
+            }
+            return;
+        }
+        self.silent_from = stall.excuse(self.silent_from);
+        self.rebooted_at = self.rebooted_at.map(|at| stall.excuse(at));
+        for streak in [&mut self.refused, &mut self.wrong_role].into_iter().flatten() {
+            streak.first = stall.excuse(streak.first);
+        }
+    }
+
+    pub fn judge(&mut self, now: Instant) -> Option<Verdict> {
+        let cause = self.cause(now);
+        self.out_of_sight |= cause.is_some() && self.unable_since.is_some() && !self.verdict.is_down();
+        let verdict = match cause {
+            Some(_) if self.verdict.is_down() => self.verdict,
+            Some(_) if self.unable_since.is_some() => Verdict::Unknown,
+            Some(_) => Verdict::Down { since: now },
+            None if self.ok_at.is_some() && !self.out_of_sight => Verdict::Up,
+            None => Verdict::Unknown,
+        };
+        let changed = verdict != self.verdict;
+        self.verdict = verdict;
+        changed.then_some(verdict)
+    }
+
+    pub fn verdict(&self) -> Verdict {
+        self.verdict
+    }
+
+    /// Why the instance is Down, or would be by the next [`FailureDetector::judge`].
+    pub fn cause(&self, now: Instant) -> Option<Cause> {
+        let holds = |from: Option<Instant>, limit_ms: Age| from.is_some_and(|from| now.since(from) >= limit_ms);
+        let rules = &self.rules;
+        let loading = self.rebooted_at.filter(|_| self.reboot_counts());
+        let refusing = self.refused.filter(|_| rules.refused_after_ms > 0);
+        let role_limit_ms = rules.down_after_ms.saturating_add(ROLE_GRACE_MS);
+        let silent = holds(self.silence(), rules.down_after_ms);
+        if silent && !self.is_locked(now) {
+            Some(Cause::Silence)
+        } else if refusing.is_some_and(|streak| streak.length_ms() >= rules.refused_after_ms) {
+            Some(Cause::Refused)
+        } else if holds(loading, rules.reboot_down_after_ms) {
+            Some(Cause::Reboot)
+        } else if self
+            .wrong_role
+            .is_some_and(|streak| streak.length_ms() >= role_limit_ms)
+        {
+            Some(Cause::WrongRole)
+        } else {
+            silent.then_some(Cause::Locked)
+        }
+    }
+
+    /// The instance refused the login of this node recently. That is a sign of life: its silence counts only after the
+    /// usual time without any reply.
+    fn is_locked(&self, now: Instant) -> bool {
+        self.locked_at.is_some_and(|at| now.since(at) < self.locked_for_ms())
+    }
+
+    fn locked_for_ms(&self) -> Age {
+        self.rules.down_after_ms.max(LOCKED_MS_MIN)
+    }
+
+    /// Whether the instance has been silent for half of down-after. Then a second connection is tried before the
+    /// verdict, because the first one may be broken.
+    pub fn wants_second_connection(&self, now: Instant) -> bool {
+        self.silence()
+            .is_some_and(|from| now.since(from) >= self.rules.down_after_ms / 2)
+    }
+
+    /// The next time after `now` at which the verdict or [`FailureDetector::wants_second_connection`] changes if no
+    /// reply arrives.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let silence = self.silence();
+        let loading = self.rebooted_at.filter(|_| self.reboot_counts());
+        let moments = [
+            silence.map(|from| from.plus(self.rules.down_after_ms / 2)),
+            silence.map(|from| from.plus(self.rules.down_after_ms)),
+            loading.map(|from| from.plus(self.rules.reboot_down_after_ms)),
+            self.locked_at.map(|at| at.plus(self.locked_for_ms())),
+        ];
+        moments.into_iter().flatten().filter(|moment| *moment > now).min()
+    }
+
+    /// When one more refused connection would make the instance Down: an attempt is worth making then.
+    pub fn refused_due(&self) -> Option<Instant> {
+        let streak = self.refused.filter(|_| self.rules.refused_after_ms > 0)?;
+        let due = streak.first.plus(self.rules.refused_after_ms);
+        (streak.last < due).then_some(due)
+    }
+
+    /// Whether the instance reports `role:slave` although it is recorded as primary. INFO is then read every second.
+    pub fn says_wrong_role(&self) -> bool {
+        self.wrong_role.is_some()
+    }
+
+    /// Whether the process of a recorded primary was restarted and has not replied PONG since, while reboot-down-after
+    /// is set.
+    pub fn is_rebooting(&self) -> bool {
+        self.rebooted_at.is_some() && self.reboot_counts()
+    }
+
+    /// Time of the last acceptable reply.
+    pub fn ok_at(&self) -> Option<Instant> {
+        self.ok_at
+    }
+
+    pub fn role_since(&self) -> Instant {
+        self.role_since
+    }
+
+    /// Start of the present silence.
+    fn silence(&self) -> Option<Instant> {
+        let counts = self.asked || !self.is_asked_rarely();
+        counts.then_some(self.silent_from)
+    }
+
+    fn is_asked_rarely(&self) -> bool {
+        self.rules.recorded == Role::Replica || self.rules.pace == ProbeLevel::Remote
+    }
+
+    fn reboot_counts(&self) -> bool {
+        self.rules.recorded == Role::Primary && self.rules.reboot_down_after_ms > 0
+    }
+}
+
+impl Streak {
+    fn extend(before: Option<Self>, now: Instant, gap_max_ms: Age) -> Self {
+        let unbroken = before.filter(|streak| now.since(streak.last) <= gap_max_ms);
+        Self {
+            first: unbroken.map_or(now, |streak| streak.first),
+            last: now,
+        }
+    }
+
+    fn length_ms(&self) -> Age {
+        self.last.since(self.first)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

@@ -1,0 +1,382 @@
+//! Parser of INFO replies, of any Redis version and of compatible servers.
+//!
+//! Servers that differ from Redis:
+//!
+//! ```text
+//! Dragonfly                    no run_id                  port and process id stand for it
+//! Dragonfly                    role:replica               a replica
+//! KeyDB with active-replica    role:active-replica        a replica that takes writes, with replication ids of its own
+//! Redis before 6.2.2           link down since 1970       an age beyond the uptime is none
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::resp::info_fields;
+use cfgserver_model::text::shortened;
+use cfgserver_model::{
+    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
+    Role, RunId, ServerRelease,
+};
+
+/// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
+/// replicas.
+pub const INFO_BYTES_MAX: usize = 1 << 20;
+/// Most replicas that are read from one INFO; further lines are ignored.
+pub const REPLICA_LINES_MAX: usize = 1_000;
+/// A replica that has acknowledged nothing for so long may be gone.
+const SILENT_S: u64 = 3;
+
+/// Longest text that is kept of a field.
+const TEXT_BYTES_MAX: usize = 255;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InfoError {
+    #[error("INFO is longer than 1 MiB")]
+    TooLong,
+    /// Neither a usable `run_id` nor a `tcp_port`: the process cannot be identified.
+    #[error("INFO has neither run_id nor tcp_port")]
+    NoRunId,
+    /// `role` is missing, or not one of a data instance.
+    #[error("INFO has no role of a data instance (master or slave)")]
+    NoRole,
+}
+
+/// The fields in the order of the reply; missing and unreadable ones keep their default.
+#[derive(Default)]
+struct Fields {
+    run_id: Option<RunId>,
+    port: Option<u16>,
+    process_id: Option<u64>,
+    redis_version: String,
+    valkey_version: String,
+    role: Option<Role>,
+    takes_writes: bool,
+    cluster_enabled: bool,
+    replid: Option<Arc<str>>,
+    replid2: Option<Arc<str>>,
+    second_offset: u64,
+    primary_offset: u64,
+    replica_offset: u64,
+    primary_host: String,
+    primary_port: u16,
+    primary_link_up: bool,
+    primary_link_down_s: Option<i64>,
+    sync_in_progress: bool,
+    sync_total: Option<i64>,
+    sync_read: Option<i64>,
+    sync_left: Option<i64>,
+    loaded_percent: Option<u8>,
+    priority: Option<u32>,
+    not_announced: bool,
+    loading: bool,
+    keys: u64,
+    volatile_keys: u64,
+    has_log: Option<bool>,
+    aof_base_size: Option<u64>,
+    evicted_keys: u64,
+    unsaved_changes: Option<u64>,
+    keys_loaded: Option<u64>,
+    keys_expired: u64,
+    clients: u64,
+    requests: RequestCounts,
+    uptime_s: Option<u64>,
+    memory: MemorySizes,
+    snapshot_failed: bool,
+    log_failed: bool,
+    needs_replicas: bool,
+    has_module_against_atomic: bool,
+    failing_over: Option<bool>,
+    replicas: Vec<ReplicaLine>,
+    named_replicas: Vec<NamedReplica>,
+    silent_replicas: Vec<Address>,
+}
+
+/// Parses an INFO reply. Unknown lines are skipped, unreadable values count as missing, and of a repeated field the
+/// last one counts.
+pub fn parse_info(text: &[u8]) -> Result<Facts, InfoError> {
+    if text.len() > INFO_BYTES_MAX {
+        return Err(InfoError::TooLong);
+    }
+    let mut fields = Fields::default();
+    for (key, value) in info_fields(text) {
+        fields.take(key, value);
+    }
+    fields.facts()
+}
+
+impl Fields {
+    fn take(&mut self, key: &str, value: &str) {
+        match key {
+            "run_id" => self.run_id = identifier(value).map(RunId::new),
+            "tcp_port" => self.port = value.parse().ok(),
+            "process_id" => self.process_id = value.parse().ok(),
+            "redis_version" => self.redis_version = short(value),
+            "valkey_version" => self.valkey_version = short(value),
+            "role" => (self.role, self.takes_writes) = (role(value), value == ACTIVE_REPLICA),
+            "cluster_enabled" => self.cluster_enabled = value == "1",
+            "master_replid" => self.replid = replication_id(value),
+            "master_replid2" => self.replid2 = replication_id(value),
+            "second_repl_offset" => self.second_offset = number(value),
+            "master_repl_offset" => self.primary_offset = number(value),
+            "slave_repl_offset" => self.replica_offset = number(value),
+            "master_host" => self.primary_host = short(value),
+            "master_port" => self.primary_port = value.parse().unwrap_or_default(),
+            "master_link_status" => self.primary_link_up = value == "up",
+            "master_link_down_since_seconds" => self.primary_link_down_s = value.parse().ok(),
+            "master_sync_in_progress" => self.sync_in_progress = value == "1",
+            "master_sync_total_bytes" => self.sync_total = value.parse().ok(),
+            "master_sync_read_bytes" => self.sync_read = value.parse().ok(),
+            "master_sync_left_bytes" => self.sync_left = value.parse().ok(),
+            "loading_loaded_perc" => self.loaded_percent = whole_percent(value),
+            "slave_priority" | "replica_priority" => self.priority = value.parse().ok(),
+            "replica_announced" => self.not_announced = value == "0",
+            "loading" => self.loading = value == "1",
+            "master_failover_state" => self.failing_over = Some(value != "no-failover"),
+            "aof_enabled" => self.has_log = Some(value == "1"),
+            "aof_base_size" => self.aof_base_size = value.parse().ok(),
+            "evicted_keys" => self.evicted_keys = number(value),
+            "rdb_last_bgsave_status" => self.snapshot_failed = value == "err",
+            "aof_last_write_status" => self.log_failed = value == "err",
+            "min_slaves_good_slaves" => self.needs_replicas = true,
+            "module" => self.has_module_against_atomic |= !value.contains("handle-atomic-slot-migration"),
+            "rdb_changes_since_last_save" => self.unsaved_changes = value.parse().ok(),
+            "rdb_last_load_keys_loaded" => self.keys_loaded = value.parse().ok(),
+            "rdb_last_load_keys_expired" => self.keys_expired = number(value),
+            "connected_clients" => self.clients = number(value),
+            "total_commands_processed" => self.requests.total = number(value),
+            "instantaneous_ops_per_sec" => self.requests.per_second = number(value),
+            "uptime_in_seconds" => self.uptime_s = value.parse().ok(),
+            "used_memory" => self.memory.used = number(value),
+            "maxmemory" => self.memory.limit = number(value),
+            "total_system_memory" => self.memory.installed = number(value),
+            "mem_not_counted_for_evict" => self.memory.uncounted = number(value),
+            "maxmemory_policy" => self.memory.evicts = value != "noeviction",
+            _ => self.take_numbered(key, value),
+        }
+    }
+
+    /// `dbN` and `slaveN`.
+    fn take_numbered(&mut self, key: &str, value: &str) {
+        if is_numbered(key, "db") {
+            let count = |name| {
+                value
+                    .split(',')
+                    .find_map(|part| part.strip_prefix(name))
+                    .map_or(0, number)
+            };
+            self.keys = self.keys.saturating_add(count("keys="));
+            self.volatile_keys = self.volatile_keys.saturating_add(count("expires="));
+        } else if is_numbered(key, "slave")
+            && self.replicas.len() + self.named_replicas.len() < REPLICA_LINES_MAX
+            && let Some((host, port, offset)) = replica_line(value)
+        {
+            if lag_s(value) >= SILENT_S {
+                self.silent_replicas.extend(Address::parse(host, port));
+            }
+            self.take_replica(host, port, offset);
+        }
+    }
+
+    fn take_replica(&mut self, host: &str, port: &str, offset: u64) {
+        if let Ok(address) = Address::parse(host, port) {
+            self.replicas.push(ReplicaLine { address, offset });
+        } else if let (Ok(host), Ok(port @ 1..)) = (HostName::new(host), port.parse()) {
+            self.named_replicas.push(NamedReplica { host, port, offset });
+        }
+    }
+
+    fn facts(self) -> Result<Facts, InfoError> {
+        let substitute = || self.port.map(|port| RunId::substitute(port, self.process_id));
+        let run_id = self.run_id.clone().or_else(substitute).ok_or(InfoError::NoRunId)?;
+        let role = self.role.ok_or(InfoError::NoRole)?;
+        let replid2 = self.replid2;
+        // An active replica has a replication id of its own, which does not show whose data it has.
+        let replid = self.replid.filter(|_| !self.takes_writes);
+        let loaded = match (self.keys_loaded, self.unsaved_changes) {
+            _ if self.has_log != Some(false) => Loaded::Unknown,
+            // Those that had expired were there as well.
+            (Some(keys), _) => Loaded::Snapshot(keys.saturating_add(self.keys_expired)),
+            (None, Some(changes)) => Loaded::AtLeast(self.keys.saturating_sub(changes)),
+            (None, None) => Loaded::Unknown,
+        };
+        let aof = match (self.has_log, self.aof_base_size, self.keys_loaded) {
+            // With keys from a snapshot, the file was turned on at runtime.
+            (Some(true), Some(0), None | Some(0)) => Aof::Created,
+            (Some(true), ..) => Aof::InUse,
+            _ => Aof::Off,
+        };
+        let primary_link_down_ms = match role {
+            Role::Primary => Some(0),
+            Role::Replica if self.primary_link_up => Some(0),
+            Role::Replica => self
+                .primary_link_down_s
+                .and_then(|seconds| u64::try_from(seconds).ok())
+                .filter(|seconds| self.uptime_s.is_none_or(|uptime_s| *seconds <= uptime_s))
+                .map(|seconds| seconds.saturating_mul(1_000)),
+        };
+        Ok(Facts {
+            run_id,
+            release: match self.valkey_version.as_str() {
+                "" => ServerRelease::redis(self.redis_version),
+                _ => ServerRelease::valkey(self.valkey_version),
+            },
+            role,
+            takes_writes: self.takes_writes,
+            cluster_enabled: self.cluster_enabled,
+            lineage: replid.map(|replid| Lineage { replid, replid2 }),
+            second_offset: self.second_offset,
+            primary_offset: self.primary_offset,
+            replica_offset: self.replica_offset,
+            primary: Address::parse(&self.primary_host, &self.primary_port.to_string()).ok(),
+            primary_host: self.primary_host,
+            primary_port: self.primary_port,
+            primary_link_up: self.primary_link_up,
+            primary_link_down_ms,
+            sync_in_progress: self.sync_in_progress,
+            copied: copied([self.sync_total, self.sync_read, self.sync_left]),
+            loaded_percent: self.loaded_percent.filter(|_| self.loading),
+            priority: self.priority,
+            announced: !self.not_announced,
+            loading: self.loading,
+            keys: self.keys,
+            volatile_keys: self.volatile_keys,
+            loaded,
+            aof,
+            evicted_keys: self.evicted_keys,
+            clients: self.clients,
+            requests: self.requests,
+            uptime_s: self.uptime_s.unwrap_or_default(),
+            memory: self.memory,
+            snapshot_failed: self.snapshot_failed,
+            log_failed: self.log_failed && self.has_log == Some(true),
+            needs_replicas: self.needs_replicas,
+            has_module_against_atomic: self.has_module_against_atomic,
+            failing_over: self.failing_over,
+            replicas: self.replicas,
+            named_replicas: self.named_replicas,
+            silent_replicas: self.silent_replicas,
+        })
+    }
+}
+
+/// Total, read and left bytes of a copy in progress. Below zero, and a total of zero, stand for unknown.
+fn copied(bytes: [Option<i64>; 3]) -> Copied {
+    let [total, read, left] = bytes.map(|bytes| bytes.and_then(|bytes| u64::try_from(bytes).ok()));
+    match (total.filter(|total| *total > 0), read, left) {
+        (Some(total), Some(read), _) => Copied::Part { read, total },
+        (None, Some(read @ 1..), _) => Copied::Read(read),
+        (None, None, Some(left)) => Copied::AllBut(left),
+        _ => Copied::Nothing,
+    }
+}
+
+/// `62` for `62.50`.
+fn whole_percent(value: &str) -> Option<u8> {
+    let whole = value.split('.').next().unwrap_or_default();
+    whole.parse().ok().filter(|percent| *percent <= 100)
+}
+
+/// KeyDB: a replica that takes writes, and passes them on.
+const ACTIVE_REPLICA: &str = "active-replica";
+
+fn role(value: &str) -> Option<Role> {
+    match value {
+        "master" => Some(Role::Primary),
+        "slave" | "replica" | ACTIVE_REPLICA => Some(Role::Replica),
+        _ => None,
+    }
+}
+
+/// Host, port and offset of a `slaveN` line: `ip=..,port=..,state=..,offset=..` or, before Redis 2.8, `ip,port,state`.
+/// Every state counts: a replica follows this instance also while its first copy is still being sent.
+fn replica_line(value: &str) -> Option<(&str, &str, u64)> {
+    if value.contains('=') {
+        return Some(named_fields(value));
+    }
+    let mut parts = value.split(',');
+    Some((parts.next()?, parts.next()?, 0))
+}
+
+/// How long ago the replica has acknowledged anything. It does so every second.
+fn lag_s(value: &str) -> u64 {
+    let lag = value.split(',').find_map(|part| part.strip_prefix("lag="));
+    lag.map_or(0, number)
+}
+
+fn named_fields(value: &str) -> (&str, &str, u64) {
+    let (mut ip, mut port, mut offset) = ("", "", 0);
+    for (name, value) in value.split(',').filter_map(|part| part.split_once('=')) {
+        match name {
+            "ip" => ip = value,
+            "port" => port = value,
+            "offset" => offset = number(value),
+            _ => {}
+        }
+    }
+    (ip, port, offset)
+}
+
+/// A numbered field name: the prefix, then digits only.
+fn is_numbered(key: &str, prefix: &str) -> bool {
+    let digits = key.strip_prefix(prefix).unwrap_or_default();
+    !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// A run id or replication id: letters and digits, 40 in every known version.
+fn identifier(value: &str) -> Option<&str> {
+    let good = !value.is_empty() && value.len() <= 64 && value.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    good.then_some(value)
+}
+
+/// A replication id; all zeros stand for none.
+fn replication_id(value: &str) -> Option<Arc<str>> {
+    let id = identifier(value)?;
+    id.bytes().any(|byte| byte != b'0').then(|| id.into())
+}
+
+fn number(value: &str) -> u64 {
+    value.parse().unwrap_or_default()
+}
+
+fn short(value: &str) -> String {
+    shortened(value, TEXT_BYTES_MAX).to_owned()
+}
+
+/// A number that INFO shows under this name.
+pub fn number_in(info: &str, name: &str) -> Option<u64> {
+    let mut lines = info.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+}
+
+/// How many requests in `INFO commandstats` are not those of monitors, replicas or connection setup.
+pub fn data_requests_in(info: &str) -> u64 {
+    const NO_DATA: &str = "acl auth client cluster command config dbsize echo exec hello info latency memory multi ping psync publish \
+        pubsub quit replconf replicaof role script select slaveof slowlog subscribe sync time";
+    let calls = info.lines().filter_map(|line| {
+        let (command, stats) = line.strip_prefix("cmdstat_")?.split_once(":calls=")?;
+        let command = command.split('|').next()?;
+        let calls = stats.split(',').next()?.parse::<u64>().ok();
+        calls.filter(|_| NO_DATA.split(' ').all(|known| known != command))
+    });
+    calls.fold(0, u64::saturating_add)
+}
+
+/// The offset of the first byte in the replication backlog; `None` if the instance keeps none.
+pub fn first_in_backlog(info: &str) -> Option<u64> {
+    let first = number_in(info, "repl_backlog_first_byte_offset");
+    first.filter(|_| number_in(info, "repl_backlog_active") == Some(1))
+}
+
+/// The databases that have keys, and how many, by the keyspace section of INFO.
+pub fn databases(keyspace: &str) -> BTreeMap<u32, u64> {
+    let database = |line: &str| {
+        let (number, counts) = line.strip_prefix("db")?.split_once(":keys=")?;
+        Some((number.parse().ok()?, counts.split(',').next()?.parse().ok()?))
+    };
+    keyspace.lines().filter_map(database).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

@@ -1,0 +1,192 @@
+//! The votes of this node, and its reports to the leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Address, Group, GroupId, Sighting, Verdict};
+
+use super::{Judgement, Vote, VoteAck, VoteReport};
+
+/// The votes of this node, and which of them the leader has.
+#[derive(Debug)]
+pub struct Voter {
+    votes: BTreeMap<GroupId, Vote>,
+    /// Groups whose vote changed since the last accepted report.
+    unsent: BTreeSet<GroupId>,
+    sequence: u64,
+    /// The next report must contain all votes.
+    whole: bool,
+}
+
+impl Voter {
+    /// A voter without votes. `sequence` must be above every number that an earlier process of this node has sent.
+    pub fn new(sequence: u64) -> Self {
+        Self {
+            votes: BTreeMap::new(),
+            unsent: BTreeSet::new(),
+            sequence,
+            whole: true,
+        }
+    }
+
+    /// Sets the vote about a group; `None` if the group is gone.
+    pub fn think(&mut self, group: GroupId, vote: Option<Vote>) {
+        if vote.as_ref() == self.votes.get(&group) {
+            return;
+        }
+        match vote {
+            Some(vote) => {
+                self.votes.insert(group, vote);
+                self.unsent.insert(group);
+            }
+            None => {
+                self.votes.remove(&group);
+                // Only a whole report removes a vote from the leader's table.
+                self.whole = true;
+            }
+        }
+    }
+
+    /// The next report: all votes, or those that the leader has not accepted yet.
+    pub fn report(&mut self) -> VoteReport {
+        self.sequence += 1;
+        let votes = if self.whole {
+            self.votes.values().cloned().collect()
+        } else {
+            let unsent = self.unsent.iter().filter_map(|id| self.votes.get(id));
+            unsent.cloned().collect()
+        };
+        VoteReport {
+            sequence: self.sequence,
+            whole: self.whole,
+            votes,
+        }
+    }
+
+    /// Takes the reply to a report; `None` if none came. Returns whether the next report must follow at once: the
+    /// leader wants all votes, and the last report did not have them.
+    pub fn answered(&mut self, ack: Option<&VoteAck>) -> bool {
+        let taken = ack == Some(&VoteAck::Taken);
+        let at_once = ack == Some(&VoteAck::WantWhole) && !self.whole;
+        self.whole = !taken;
+        if taken {
+            self.unsent.clear();
+        }
+        at_once
+    }
+
+    pub fn leadership_changed(&mut self) {
+        self.whole = true;
+    }
+
+    /// Whether the next report contains all votes. Then a changed vote need not be sent early.
+    pub fn is_whole(&self) -> bool {
+        self.whole
+    }
+}
+
+impl Vote {
+    /// The vote of this node about a group, from its sightings.
+    pub fn cast<'a>(group: &Group, sightings: impl Iterator<Item = (&'a Address, &'a Sighting)>) -> Self {
+        let mut vote = Self {
+            key: group.vote_key(),
+            verdict: Judgement::Unknown,
+            reach: BTreeSet::new(),
+            fit: Some(BTreeSet::new()),
+        };
+        for (address, sighting) in sightings {
+            if *address == group.primary {
+                vote.verdict = judgement(sighting);
+            } else if sighting.verdict == Verdict::Up {
+                vote.reach.insert(*address);
+            }
+        }
+        vote
+    }
+}
+
+/// A node whose login the primary refuses knows that the process is alive, not whether it serves: that is no vote.
+fn judgement(sighting: &Sighting) -> Judgement {
+    match sighting.verdict {
+        Verdict::Unknown => Judgement::Unknown,
+        Verdict::Up => Judgement::Up,
+        Verdict::Down { .. } if sighting.locked => Judgement::Unknown,
+        Verdict::Down { .. } => Judgement::Down,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::VoteKey;
+
+    use super::*;
+
+    const GROUP: GroupId = GroupId(1);
+
+    fn vote(verdict: Judgement) -> Option<Vote> {
+        let address = "10.0.0.1:6379".parse().ok()?;
+        Some(Vote {
+            key: VoteKey {
+                group: GROUP,
+                epoch: 0,
+                address,
+                run_id: None,
+            },
+            verdict,
+            reach: BTreeSet::new(),
+            fit: None,
+        })
+    }
+
+    #[test]
+    fn a_node_whose_password_is_refused_has_no_vote() {
+        let down = Sighting {
+            verdict: Verdict::Down {
+                since: cfgserver_model::Instant(1),
+            },
+            ..Sighting::default()
+        };
+        assert_eq!(judgement(&down), Judgement::Down);
+        assert_eq!(judgement(&Sighting { locked: true, ..down }), Judgement::Unknown);
+    }
+
+    #[test]
+    fn a_changed_vote_is_sent_until_it_is_accepted_and_then_refreshed() {
+        let mut voter = Voter::new(7);
+        voter.think(GROUP, vote(Judgement::Up));
+        let first = voter.report();
+        assert_eq!((first.sequence, first.whole, first.votes.len()), (8, true, 1));
+        assert!(!voter.answered(Some(&VoteAck::Taken)));
+        assert_eq!(voter.report().votes.len(), 0);
+        voter.answered(Some(&VoteAck::Taken));
+        voter.think(GROUP, vote(Judgement::Down));
+        assert_eq!(voter.report().votes.len(), 1);
+        voter.answered(None);
+        let again = voter.report();
+        assert_eq!(
+            (again.whole, again.votes.len()),
+            (true, 1),
+            "the leader may not have got it"
+        );
+    }
+
+    #[test]
+    fn a_requested_whole_report_is_sent_at_once_but_not_twice() {
+        let mut voter = Voter::new(0);
+        voter.report();
+        voter.answered(Some(&VoteAck::Taken));
+        assert!(voter.answered(Some(&VoteAck::WantWhole)));
+        assert!(voter.report().whole);
+        assert!(!voter.answered(Some(&VoteAck::WantWhole)));
+    }
+
+    #[test]
+    fn the_vote_about_a_removed_group_is_removed_by_a_whole_report() {
+        let mut voter = Voter::new(0);
+        voter.think(GROUP, vote(Judgement::Up));
+        voter.report();
+        voter.answered(Some(&VoteAck::Taken));
+        voter.think(GROUP, None);
+        let report = voter.report();
+        assert_eq!((report.whole, report.votes.len()), (true, 0));
+    }
+}

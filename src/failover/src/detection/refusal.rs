@@ -1,0 +1,81 @@
+//! What the error replies of an instance say about it.
+
+use std::borrow::Cow;
+
+use cfgserver_model::resp::Reply;
+
+/// Beginning of the reply to a new connection when `maxclients` is reached.
+const FULL: &str = "ERR max number of clients";
+
+/// Whether an error text means that `maxclients` is reached. The instance still serves its open connections.
+pub fn says_full(text: &str) -> bool {
+    text.starts_with(FULL)
+}
+
+/// Whether an instance uses more than its `maxmemory`. Before Redis 7.2 it then refuses every command of a transaction, and
+/// carries out the same commands outside of one.
+pub fn says_out_of_memory(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("OOM"))
+}
+
+/// Whether an instance wants a password, or another one.
+pub(super) fn says_password(text: &str) -> bool {
+    text.starts_with("NOAUTH") || text.starts_with("WRONGPASS")
+}
+
+/// Whether an instance refuses this node and serves others: those with the right user and password, or those that are
+/// connected already. Before Redis 6 there are no codes for a refused password, and one user.
+pub fn refuses_this_node(text: &str) -> bool {
+    says_password(text)
+        || text.starts_with("NOPERM")
+        || says_full(text)
+        || text.contains("invalid password")
+        || text.contains("for 'auth' command")
+}
+
+/// An error text of an instance. For an unknown command it adds the likely cause, because every Redis has the commands
+/// that are sent.
+pub fn explained(text: &str) -> Cow<'_, str> {
+    if text.starts_with("ERR unknown command") {
+        return format!(
+            "{} (if the instance renames it, set rename-command of the group)",
+            text.trim_end()
+        )
+        .into();
+    }
+    text.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_command_gets_a_hint() {
+        let unknown = "ERR unknown command 'SLAVEOF', with args beginning with: 'NO' 'ONE' ";
+        assert!(explained(unknown).starts_with(unknown.trim_end()));
+        assert!(explained(unknown).contains("rename-command"));
+        assert_eq!(explained("NOPERM this user"), "NOPERM this user");
+    }
+
+    #[test]
+    fn a_refusal_of_this_node_is_told_from_other_errors() {
+        for refusal in [
+            "NOAUTH Authentication required.",
+            "WRONGPASS invalid username-password pair or user is disabled.",
+            "NOPERM this user has no permissions to run the 'ping' command",
+            "ERR max number of clients reached",
+            "ERR invalid password",
+            "ERR wrong number of arguments for 'auth' command",
+        ] {
+            assert!(refuses_this_node(refusal), "{refusal}");
+        }
+        for other in [
+            "LOADING Redis is loading the dataset in memory",
+            "BUSY Redis is busy",
+            "ERR unknown command",
+        ] {
+            assert!(!refuses_this_node(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Parsers of what a node of a Redis Cluster replies about slots: atomic migrations, `CLUSTER SLOT-STATS`, keys and functions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Migration, SlotSize};
+
+use super::cluster_replies::read_range;
+
+fn items(reply: &Reply) -> &[Reply] {
+    match reply {
+        Reply::Array(items) => items,
+        _ => &[],
+    }
+}
+
+/// The number in a reply; `None` for a refusal.
+pub fn whole_number(reply: &Reply) -> Option<u64> {
+    match reply {
+        Reply::Integer(number) => u64::try_from(*number).ok(),
+        _ => None,
+    }
+}
+
+/// The reply to `CLUSTER GETKEYSINSLOT`.
+pub fn parse_keys(reply: &Reply) -> Vec<Bytes> {
+    let key = |item: &Reply| match item {
+        Reply::Bulk(key) => Some(key.clone()),
+        _ => None,
+    };
+    items(reply).iter().filter_map(key).collect()
+}
+
+/// The reply to Redis's `CLUSTER MIGRATION STATUS ALL`, or to Valkey's `CLUSTER GETSLOTMIGRATIONS`. The newest one is first.
+pub fn parse_migrations(reply: &Reply) -> Vec<Migration> {
+    const ENDS: [&str; 4] = ["completed", "canceled", "success", "cancelled"];
+    let read = |one: &Reply| {
+        let text = |names: [&str; 2]| names.into_iter().find_map(|name| one.value(name)?.as_text());
+        let number = |name| one.value(name).and_then(whole_number);
+        let (state, operation) = (one.value("state")?.as_text()?, one.value("operation")?.as_text()?);
+        // Redis begins a failed import again by itself.
+        let is_import = operation == "import";
+        let ranges = text(["slots", "slot_ranges"])?.split_ascii_whitespace();
+        let migration = Migration {
+            slots: ranges.filter_map(read_range).collect(),
+            is_running: !ENDS.contains(&state) && (state != "failed" || is_import),
+            is_led_here: is_import || operation == "EXPORT",
+            has_failed: state == "failed" || number("retries").is_some_and(|retries| retries > 0),
+            fault: text(["last_error", "message"]).unwrap_or_default().to_owned(),
+        };
+        Some((number("create_time"), migration))
+    };
+    let mut all: Vec<_> = items(reply).iter().filter_map(read).collect();
+    all.sort_by_key(|(time, _)| std::cmp::Reverse(*time));
+    all.into_iter().map(|(_, migration)| migration).collect()
+}
+
+/// The reply to `CLUSTER SLOT-STATS`; empty for a refusal.
+pub fn parse_slot_stats(reply: &Reply) -> Vec<(u16, SlotSize)> {
+    let read = |one: &Reply| {
+        let [slot, stats] = items(one) else { return None };
+        let number = |name| stats.value(name).and_then(whole_number);
+        let size = SlotSize {
+            keys: number("key-count")?,
+            bytes: number("memory-bytes").unwrap_or(0),
+            largest_key: 0,
+            cpu_us: number("cpu-usec"),
+        };
+        Some((u16::try_from(whole_number(slot)?).ok()?, size))
+    };
+    items(reply).iter().filter_map(read).collect()
+}
+
+/// The code of each library in a reply to `FUNCTION LIST WITHCODE`.
+pub fn parse_libraries(reply: &Reply) -> BTreeMap<String, Bytes> {
+    let read = |one: &Reply| match one.value("library_code")? {
+        Reply::Bulk(code) => Some((one.value("library_name")?.as_text()?.to_owned(), code.clone())),
+        _ => None,
+    };
+    items(reply).iter().filter_map(read).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_migration_runs_until_the_node_that_leads_it_has_ended_it() {
+        for (fields, [operation, state], expected) in [
+            (
+                ["slots", "last_error"],
+                ["import", "accumulate-buffer"],
+                [true, true, false],
+            ),
+            (["slots", "last_error"], ["import", "failed"], [true, true, true]),
+            (["slots", "last_error"], ["migrate", "failed"], [false, false, true]),
+            (["slots", "last_error"], ["import", "canceled"], [false, true, false]),
+            (
+                ["slot_ranges", "message"],
+                ["EXPORT", "snapshotting"],
+                [true, true, false],
+            ),
+            (["slot_ranges", "message"], ["EXPORT", "failed"], [false, true, true]),
+            (["slot_ranges", "message"], ["IMPORT", "success"], [false, false, false]),
+        ] {
+            let [slots, fault] = fields;
+            let words = [
+                "operation",
+                operation,
+                "state",
+                state,
+                slots,
+                "0-10 33-33",
+                fault,
+                "why",
+            ];
+            let found = parse_migrations(&Reply::Array(vec![Reply::Array(Reply::bulks(words))])).remove(0);
+            assert_eq!(
+                [found.is_running, found.is_led_here, found.has_failed],
+                expected,
+                "{words:?}"
+            );
+            assert_eq!(
+                (found.slots.to_string().as_str(), found.fault.as_str()),
+                ("0-10, 33", "why")
+            );
+        }
+        assert!(parse_migrations(&Reply::error("ERR unknown subcommand")).is_empty());
+    }
+}

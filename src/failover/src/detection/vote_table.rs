@@ -1,0 +1,224 @@
+//! The votes of all nodes, as the leader has them.
+//!
+//! *Votes are state*: each node repeats its votes until the leader has accepted them, and then refreshes them; votes
+//! that are not refreshed expire. A report that does not continue the one before is answered with
+//! [`VoteAck::WantWhole`] and changes nothing, so no changed verdict is lost unnoticed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Age, GroupId, Instant, NodeId, VoteKey};
+use serde::{Deserialize, Serialize};
+
+/// The verdict in a vote. When it was reached stays on the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Judgement {
+    /// Not judged yet.
+    #[default]
+    Unknown,
+    Up,
+    /// Silent or unacceptable for too long.
+    Down,
+}
+
+/// The vote of one node about the primary of one group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vote {
+    /// Group, epoch and process that the vote is about.
+    pub key: VoteKey,
+    pub verdict: Judgement,
+    /// The replicas that the node sees Up.
+    pub reach: BTreeSet<Address>,
+    /// The replicas that the node would promote if it led; empty while no candidate is needed. `None` from nodes of
+    /// older versions.
+    #[serde(default)]
+    pub fit: Option<BTreeSet<Address>>,
+}
+
+/// Votes that a node sends to the leader. Without votes, and not `whole`, the report only refreshes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VoteReport {
+    /// Raised by one with every report. A restarted node begins with a higher number.
+    pub sequence: u64,
+    /// The report has all votes of the node: it has none about other groups.
+    pub whole: bool,
+    /// New or changed votes, one per group.
+    pub votes: Vec<Vote>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum VoteAck {
+    Taken,
+    /// Not accepted: an earlier report is missing. Send all votes.
+    WantWhole,
+    NotLeader,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// Nodes of the electorate with a fresh Down vote.
+    pub down: u32,
+    /// Nodes of the electorate with a fresh Up vote.
+    pub up: u32,
+    pub electorate: u32,
+    /// The replicas that each node of the electorate with a fresh vote sees Up.
+    pub reach: BTreeMap<NodeId, BTreeSet<Address>>,
+    /// The replicas that each of them would promote if it led; for nodes of older versions, those that it sees Up.
+    pub fit: BTreeMap<NodeId, BTreeSet<Address>>,
+}
+
+/// The votes of all nodes. Bounded by nodes x groups.
+#[derive(Clone, Debug)]
+pub struct VoteTable {
+    expiry_ms: Age,
+    nodes: BTreeMap<NodeId, NodeVotes>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct NodeVotes {
+    sequence: u64,
+    refreshed_at: Instant,
+    votes: BTreeMap<GroupId, Vote>,
+}
+
+impl VoteTable {
+    /// An empty table. The votes of a node expire when it has not refreshed them for `expiry_ms`.
+    pub fn new(expiry_ms: Age) -> Self {
+        Self {
+            expiry_ms,
+            nodes: BTreeMap::new(),
+        }
+    }
+
+    /// Takes a report. Also returns the groups whose votes changed.
+    ///
+    /// A report that is not newer than the last one of its node is not accepted, unless that one has expired: a delayed
+    /// duplicate must not bring back an old verdict.
+    pub fn receive(&mut self, from: NodeId, report: &VoteReport, now: Instant) -> (VoteAck, BTreeSet<GroupId>) {
+        let mut changed = self.expire(now);
+        let last = self.nodes.get(&from).map(|votes_of_node| votes_of_node.sequence);
+        let is_usable = match last {
+            Some(last) => report.sequence > last && (report.whole || report.sequence == last + 1),
+            None => report.whole,
+        };
+        if !is_usable {
+            return (VoteAck::WantWhole, changed);
+        }
+        let votes_of_node = self.nodes.entry(from).or_default();
+        changed.extend(match report.whole {
+            true => votes_of_node.replace(report, now),
+            false => votes_of_node.amend(report, now),
+        });
+        (VoteAck::Taken, changed)
+    }
+
+    /// Forgets all votes: a new leader counts only what the nodes send to it.
+    pub fn clear(&mut self) {
+        self.nodes.clear();
+    }
+
+    /// Drops expired votes, and returns their groups.
+    pub fn expire(&mut self, now: Instant) -> BTreeSet<GroupId> {
+        let expiry_ms = self.expiry_ms;
+        let mut changed = BTreeSet::new();
+        self.nodes.retain(|_, votes_of_node| {
+            let keep = votes_of_node.fresh(expiry_ms, now);
+            if !keep {
+                changed.extend(votes_of_node.votes.keys());
+            }
+            keep
+        });
+        changed
+    }
+
+    /// When the next votes expire if they are not refreshed; `None` if there are none.
+    pub fn next_expiry(&self, now: Instant) -> Option<Instant> {
+        self.nodes
+            .values()
+            .filter(|votes_of_node| votes_of_node.fresh(self.expiry_ms, now))
+            .map(|votes_of_node| votes_of_node.refreshed_at.plus(self.expiry_ms))
+            .min()
+    }
+
+    /// Counts the fresh votes of the electorate for a key. Votes of other nodes, such as learners, do not count.
+    ///
+    /// A vote counts if its key is the same, or has no run id yet.
+    pub fn tally(&self, key: &VoteKey, electorate: impl Iterator<Item = NodeId>, now: Instant) -> Tally {
+        let mut tally = Tally::default();
+        for node in electorate {
+            tally.electorate += 1;
+            let Some(vote) = self.vote(node, key, now) else {
+                continue;
+            };
+            match vote.verdict {
+                Judgement::Down => tally.down += 1,
+                Judgement::Up => tally.up += 1,
+                Judgement::Unknown => {}
+            }
+            tally.reach.insert(node, vote.reach.clone());
+            let fit = vote.fit.as_ref().unwrap_or(&vote.reach);
+            tally.fit.insert(node, fit.clone());
+        }
+        tally
+    }
+
+    /// The verdict of a node for a key; `None` without a fresh vote.
+    pub fn judgement(&self, node: NodeId, key: &VoteKey, now: Instant) -> Option<Judgement> {
+        self.vote(node, key, now).map(|vote| vote.verdict)
+    }
+
+    fn vote(&self, node: NodeId, key: &VoteKey, now: Instant) -> Option<&Vote> {
+        let votes_of_node = self
+            .nodes
+            .get(&node)
+            .filter(|votes_of_node| votes_of_node.fresh(self.expiry_ms, now))?;
+        votes_of_node
+            .votes
+            .get(&key.group)
+            .filter(|vote| answers(&vote.key, key))
+    }
+}
+
+impl NodeVotes {
+    fn fresh(&self, expiry_ms: Age, now: Instant) -> bool {
+        now.since(self.refreshed_at) < expiry_ms || defects::is_on(Mutation::VotesForEver)
+    }
+
+    /// Replaces all votes by those of a report. Returns the groups that changed.
+    fn replace(&mut self, report: &VoteReport, now: Instant) -> BTreeSet<GroupId> {
+        let named: BTreeSet<GroupId> = report.votes.iter().map(|vote| vote.key.group).collect();
+        let mut changed: BTreeSet<GroupId> = self.votes.keys().filter(|id| !named.contains(id)).copied().collect();
+        self.votes.retain(|id, _| named.contains(id));
+        changed.extend(self.amend(report, now));
+        changed
+    }
+
+    /// Adds the votes of a report to the others. Returns the groups that changed.
+    fn amend(&mut self, report: &VoteReport, now: Instant) -> BTreeSet<GroupId> {
+        self.sequence = report.sequence;
+        self.refreshed_at = now;
+        let mut changed = BTreeSet::new();
+        for vote in &report.votes {
+            let before = self.votes.insert(vote.key.group, vote.clone());
+            if before.as_ref() != Some(vote) {
+                changed.insert(vote.key.group);
+            }
+        }
+        changed
+    }
+}
+
+/// Whether a vote with key `cast` counts for `asked`.
+fn answers(cast: &VoteKey, asked: &VoteKey) -> bool {
+    if defects::is_on(Mutation::VotesWithoutKey) {
+        return cast.group == asked.group;
+    }
+    let same_process = cast.run_id.is_none() || cast.run_id == asked.run_id;
+    cast.group == asked.group && cast.epoch == asked.epoch && cast.address == asked.address && same_process
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

@@ -1,0 +1,59 @@
+//! The Sentinels that are subscribed to an instance, found in its CLIENT LIST.
+
+use std::net::{IpAddr, SocketAddr};
+
+use cfgserver_model::resp::ClientLine;
+
+/// A Sentinel that is subscribed to the hello channel of an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watcher {
+    /// The first characters of its id, as many as the names of its connections have.
+    pub id: String,
+    /// The address that it connects from. CLIENT LIST does not show on which port it listens.
+    pub ip: IpAddr,
+}
+
+/// Most Sentinels that are returned for one instance.
+const WATCHERS_MAX: usize = 64;
+
+/// The Sentinels in a CLIENT LIST: connections named `sentinel-<id>-pubsub`.
+pub fn watchers(list: &[u8]) -> Vec<Watcher> {
+    ClientLine::all(list).filter_map(watcher).take(WATCHERS_MAX).collect()
+}
+
+fn watcher(line: ClientLine<'_>) -> Option<Watcher> {
+    let id = line.field("name")?.strip_prefix("sentinel-")?.strip_suffix("-pubsub")?;
+    let good = (1..=40).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let address: SocketAddr = line.field("addr")?.parse().ok()?;
+    good.then(|| Watcher {
+        id: id.to_owned(),
+        ip: address.ip(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_subscribed_sentinels_are_found() {
+        let list = b"id=3 addr=10.0.0.9:51000 laddr=10.0.0.1:6379 fd=8 name=sentinel-0123abcd-pubsub age=1\n\
+                     id=4 addr=10.0.0.9:51001 fd=8 name=sentinel-0123abcd-cmd age=1\n\
+                     id=5 addr=[fd00::9]:51001 fd=8 name=sentinel-9abcdef0-pubsub age=1\n\
+                     id=6 addr=10.0.0.7:1 name=cfgserver-0123abcd-probe\nid=7 addr=10.0.0.7:1 name=\n\
+                     id=8 addr=x name=sentinel-0123abcd-pubsub\nid=9 addr=10.0.0.7:1 name=sentinel--pubsub\n\
+                     id=10 name=sentinel-0123abcd-pubsub\n\xff\xfe\n";
+        let found: Vec<_> = watchers(list)
+            .into_iter()
+            .map(|one| (one.id, one.ip.to_string()))
+            .collect();
+        let expected = [("0123abcd", "10.0.0.9"), ("9abcdef0", "fd00::9")];
+        assert_eq!(found, expected.map(|(id, ip)| (id.to_owned(), ip.to_owned())));
+    }
+
+    #[test]
+    fn a_long_list_is_read_up_to_a_bound() {
+        let list = "addr=10.0.0.9:51000 name=sentinel-0123abcd-pubsub\n".repeat(WATCHERS_MAX + 1);
+        assert_eq!(watchers(list.as_bytes()).len(), WATCHERS_MAX);
+    }
+}

@@ -1,0 +1,139 @@
+//! The planner: the next actions for one group.
+//!
+//! ```text
+//! Scene  (replicated group, this node's sightings, votes) \
+//! Memory (what this leader did and saw since it took over)   > plan -> Plan
+//! now                                                        /
+//!
+//! always, first      host_names   look names up; move the members whose names have moved
+//! no failover open   no_failover  outage? -> select -> commit 1; record members; repair; adopt
+//! stage Promote      promote      fence, offsets, order, proof -> commit 2; or abort
+//! stage Undo         undo         a coordinated failover was given up: restore the old primary -> abort
+//! stage Reconfigure  reconfigure  the old primary first, then the other replicas, a few at a time -> end
+//! ```
+//!
+//! Pure, one group at a time: called twice without news it returns the same actions. The executor records in [`Memory`]
+//! what was sent and what was replied. Not here: execution of actions (`node::leader`), and changes of the state
+//! (`state`).
+
+mod adopt;
+mod after_restore;
+mod bridges;
+pub mod candidates;
+mod data;
+mod elsewhere;
+mod explain;
+mod first_primary;
+mod held_back;
+mod host_names;
+mod keepers;
+mod later_history;
+mod leader_handover;
+mod maintenance;
+mod manual_failover;
+mod memory;
+mod order;
+mod own_writes;
+mod plan_builder;
+mod proven;
+mod record_members;
+mod reinstate;
+mod repair;
+pub mod safety;
+mod same_process;
+mod scene;
+mod sources;
+pub mod stages;
+
+pub use candidates::hindrance::{Hindrance, hindrance};
+pub use candidates::leading::fault_beside;
+pub use candidates::local_candidates::{fit_replicas, lacks_candidate};
+pub use candidates::release::{cannot_load, left_behind, needs_upgrade};
+pub use candidates::selection::{Purpose, Selection, has_candidate, replica_fault, select};
+pub use candidates::unfit::Unfit;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Instant, Stage};
+pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
+pub use elsewhere::Elsewhere;
+pub use explain::{Voices, explain};
+pub use held_back::{HeldBack, held_back};
+pub use host_names::{FoundHost, Holder};
+pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, unreachable};
+pub use memory::{LinkFault, Memory, OrderFault};
+pub use order::{Action, FailoverPlan, Order};
+pub use own_writes::{OwnWrites, Surplus, own_writes, surplus_of_replica};
+use plan_builder::PlanBuilder;
+pub use record_members::in_sync;
+pub use safety::brake::held_until;
+pub use safety::order_guard::{Read, still_stands};
+pub use safety::promoted_abroad::is_promoted_abroad;
+pub use safety::sync_source::has_the_only_keys;
+pub use scene::Scene;
+
+/// Plans the next actions for the group of `scene`.
+pub fn plan(scene: &Scene<'_>, memory: &Memory, now: Instant) -> FailoverPlan {
+    let mut builder = PlanBuilder::new(scene, memory, now);
+    host_names::plan(&mut builder);
+    if builder.proposes() {
+        return builder.finish();
+    }
+    let forgotten = defects::is_on(Mutation::StageForgotten) && memory.attempt.is_some_and(|attempt| !attempt.mine);
+    match scene.group.failover.as_ref().filter(|_| !forgotten) {
+        None => stages::no_failover::plan(&mut builder),
+        Some(failover) => match &failover.stage {
+            Stage::Promote => stages::promote::plan(&mut builder, failover),
+            Stage::Undo { fault } => stages::undo::plan(&mut builder, failover, fault),
+            Stage::Reconfigure { steps } => stages::reconfigure::plan(&mut builder, failover, steps),
+        },
+    }
+    builder.finish()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod testing {
+    //! Literals for the unit tests of the planner.
+
+    use std::collections::BTreeMap;
+    use std::sync::LazyLock;
+
+    use cfgserver_model::testing::{ADDRESSES, group};
+    use cfgserver_model::{Address, Group, GroupId, GroupName, RunId, Sighting, Times};
+    use cfgserver_state::State;
+
+    use super::{Elsewhere, Scene};
+    use crate::detection::Tally;
+
+    /// That group without sightings, votes or other groups, seen by node 1. Tests add what they need.
+    pub(super) fn scene() -> Scene<'static> {
+        static SIGHTINGS: BTreeMap<Address, Sighting> = BTreeMap::new();
+        static GROUP: LazyLock<Group> = LazyLock::new(group);
+        static TALLY: LazyLock<Tally> = LazyLock::new(Tally::default);
+        static ELSEWHERE: LazyLock<State> = LazyLock::new(State::default);
+        Scene {
+            group: &GROUP,
+            sightings: &SIGHTINGS,
+            tally: &TALLY,
+            elsewhere: &*ELSEWHERE,
+            node: 1,
+            times: Times::default(),
+        }
+    }
+
+    /// Another group with one address, one run id and one replication id.
+    pub(super) struct OtherGroup;
+
+    impl Elsewhere for OtherGroup {
+        fn address(&self, _: GroupId, address: Address) -> Option<GroupName> {
+            (address == ADDRESSES[2]).then(|| GroupName::new("other").unwrap())
+        }
+
+        fn run_id(&self, _: GroupId, run_id: &RunId) -> Option<GroupName> {
+            (run_id.as_str() == "theirs").then(|| GroupName::new("other").unwrap())
+        }
+
+        fn replid(&self, _: GroupId, replid: &str) -> Option<GroupName> {
+            (replid == "their-data").then(|| GroupName::new("other").unwrap())
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! *Single switch point*: a switch that an operator or a Sentinel made is adopted by a committed entry, once enough
+//! nodes see it.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Facts, Member, Role};
+use cfgserver_state::{Command, SwitchProof};
+
+use crate::planner::host_names;
+use crate::planner::plan_builder::PlanBuilder;
+
+/// A switch in mode `observe`: one member became a master, and the recorded primary is down, is a replica, or was left
+/// by all others. (A Sentinel reconfigures the old primary of a planned failover last, about ten seconds later, when
+/// its clients are gone.)
+///
+/// If only other nodes see the primary down, there is no switch yet. INFO from before the last switch does not count:
+/// two masters would be adopted in turn.
+pub(super) fn made_by_others(builder: &PlanBuilder<'_>) -> Option<Command> {
+    let primary = builder.group.primary;
+    let follows = builder.sees_up(primary)
+        && builder
+            .facts(primary)
+            .is_some_and(|(facts, _)| facts.role == Role::Replica);
+    let gone = follows || builder.scene.outage_agreed() && !builder.sees_up(primary);
+    let masters: Vec<Address> = builder
+        .group
+        .replicas()
+        .map(|(address, _)| *address)
+        .filter(|address| is_master(builder, *address) && seen_since_the_last_switch(builder, *address))
+        .collect();
+    match masters.as_slice() {
+        [only] if gone || all_others_follow(builder, *only) => adopt(builder, *only),
+        _ => None,
+    }
+}
+
+fn seen_since_the_last_switch(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let switched_at = builder.memory.switch_known.map(|(_, at)| at);
+    let seen_at = builder.facts(address).map(|(_, at)| at);
+    switched_at.is_none_or(|switched_at| seen_at.is_some_and(|seen_at| seen_at >= switched_at))
+}
+
+/// Whether there are other replicas, and all that are Up follow `address`. Without any, a switch looks like a replica
+/// that was detached.
+fn all_others_follow(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let others = builder.group.replicas().map(|(other, _)| *other);
+    let others: Vec<Address> = others
+        .filter(|other| *other != address && builder.sees_up(*other))
+        .collect();
+    let follows = |other: &Address| {
+        builder
+            .facts(*other)
+            .is_some_and(|(facts, _)| facts.role == Role::Replica && facts.primary == Some(address))
+    };
+    !others.is_empty() && others.iter().all(follows)
+}
+
+/// A switch by hand: the recorded primary follows a member that is a master.
+pub(super) fn followed_by_primary(builder: &PlanBuilder<'_>) -> Option<Command> {
+    let followed = builder
+        .facts(builder.group.primary)
+        .and_then(|(facts, _)| facts.primary);
+    match followed {
+        Some(address) if is_master(builder, address) => adopt(builder, address),
+        _ => None,
+    }
+}
+
+/// The command to adopt a switch, if enough nodes reach the new master.
+pub(super) fn adopt(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
+    if !enough_reach(builder, address) {
+        return None;
+    }
+    let (facts, _) = builder.facts(address)?;
+    if host_names::address_in_doubt(builder, address, builder.group.members.get(&address)?, &facts) {
+        return None;
+    }
+    let (group, on) = builder.target();
+    Some(Command::Adopt {
+        group,
+        on,
+        primary: address,
+        proof: SwitchProof::of(&facts),
+    })
+}
+
+/// Whether a member is a healthy master that was in sync with this group.
+fn is_master(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let member = builder.group.members.get(&address).filter(|member| member.synced);
+    member.is_some_and(|member| as_master(builder, address, member).is_some())
+}
+
+/// INFO of a member, if it is a healthy master, and the process on record.
+pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<Facts>> {
+    let (facts, _) = builder.facts(address)?;
+    let is_known = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
+    let is_master = facts.role == Role::Primary && !facts.loading && builder.sees_up(address);
+    (is_known && is_master).then_some(facts)
+}
+
+/// Whether a quorum of nodes, this one included, reaches the new master.
+fn enough_reach(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let own = builder.scene.node;
+    let others = builder
+        .scene
+        .tally
+        .reach
+        .iter()
+        .filter(|(node, reach)| **node != own && reach.contains(&address));
+    let count = u32::try_from(others.count()).unwrap_or(u32::MAX).saturating_add(1);
+    let quorum = builder.group.config.quorum.min(builder.scene.tally.electorate.max(1));
+    count >= quorum
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::{Instant, LinkState, Sighting, Verdict};
+
+    use super::*;
+    use crate::detection::Tally;
+    use crate::planner::testing::scene;
+    use crate::planner::{Memory, Scene};
+
+    const NOW: Instant = Instant(1_000_000);
+
+    fn seen(run_id: &str, role: Role, verdict: Verdict) -> Sighting {
+        Sighting {
+            verdict,
+            link: LinkState::Connected,
+            facts: Some(Arc::new(facts(run_id, role))),
+            facts_at: Some(NOW),
+            ..Sighting::default()
+        }
+    }
+
+    /// Whether a switch is adopted when two of three nodes see the primary Down and a member is a master. `primary` is
+    /// the verdict of this node, `switched_at` the time of the last switch.
+    fn adopts(primary: Verdict, switched_at: Option<Instant>) -> bool {
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        let sightings = BTreeMap::from([
+            (ADDRESSES[0], seen("a", Role::Primary, primary)),
+            (ADDRESSES[1], seen("b", Role::Primary, Verdict::Up)),
+        ]);
+        let reach = [1, 2].map(|node| (node, BTreeSet::from([ADDRESSES[1]])));
+        let tally = Tally {
+            down: 2,
+            electorate: 3,
+            reach: BTreeMap::from(reach),
+            ..Tally::default()
+        };
+        let mut memory = Memory::new(NOW);
+        memory.switch_known = switched_at.map(|at| (1, at));
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            tally: &tally,
+            ..scene()
+        };
+        made_by_others(&PlanBuilder::new(&scene, &memory, NOW)).is_some()
+    }
+
+    const DOWN: Verdict = Verdict::Down { since: NOW };
+
+    /// Two members were masters for this node, which had not noticed yet that one had died: each was adopted in turn.
+    #[test]
+    fn a_switch_is_adopted_if_this_node_sees_the_outage_and_by_newer_info_than_the_last_switch() {
+        assert!(adopts(DOWN, None));
+        assert!(
+            !adopts(Verdict::Up, None),
+            "other nodes see the primary down, this one does not"
+        );
+        assert!(adopts(DOWN, Some(NOW)));
+        assert!(!adopts(DOWN, Some(NOW.plus(1))), "INFO from before the last switch");
+    }
+}

@@ -1,0 +1,453 @@
+//! Finds the primary of a group whose record is older than its last switches: the cluster was restored from a backup, and the
+//! recorded primary is a replica.
+//!
+//! ```text
+//! a member is a master, and the recorded primary has copied it     it is the primary
+//! all have lost power, and no master is back with its last data     whoever has most data has the data of the group
+//! the recorded primary has copied the keeper of a master's region   that master is the primary
+//! ```
+//!
+//! Everything else is for a person to decide.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Facts, Member, OldCopy, Position, Role};
+use cfgserver_state::Command;
+
+use crate::planner::adopt::{adopt, as_master};
+use crate::planner::data::estimate::TOGETHER_MS;
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{evidence, related, same_replid, was_primary};
+
+/// A member with its newest INFO.
+type Seen<'a> = (Address, &'a Member, Arc<Facts>);
+
+/// What to commit about the primary, if the instances show more than the record. Nothing else may show who has the data of the group:
+/// the present primary was never seen in sync with the recorded one, and restarts have ended the histories on record.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
+    let primary = builder.group.primary;
+    let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
+    let (copy, _) = facts.filter(|(facts, _)| facts.role == Role::Replica && !facts.loading)?;
+    let mut replicas = builder.group.replicas();
+    let source = replicas.find(|(address, member)| {
+        let master = as_master(builder, **address, member);
+        master.is_some_and(|master| {
+            goes_on(&master, &copy) || copy.lineage.is_none() && copy.is_receiving() && copy.primary == Some(**address)
+        })
+    });
+    if let Some((address, _)) = source {
+        return adopt(builder, *address);
+    }
+    if !builder.group.unproven {
+        return None;
+    }
+    // Whoever is away may have the last data.
+    let members = with_data(builder)?;
+    let (masters, copies): (Vec<_>, Vec<_>) = members
+        .into_iter()
+        .partition(|(_, _, facts)| facts.role == Role::Primary);
+    let best = best_copy(builder, &copies);
+    match (masters.as_slice(), best) {
+        ([], Some(best)) => accept(builder, &best, None),
+        ([master], Some(best)) if is_back_with_less(&master.2, &best.2) => {
+            // One that has only what clients have written since is not recorded, and so not overwritten.
+            accept(builder, &best, Some(master).filter(|_| !master.2.loaded_nothing()))
+        }
+        ([(address, member, master)], _) => {
+            let is_its = went_on(master, &copy) || is_behind_keeper(builder, *address);
+            let is_known = is_its && as_master(builder, *address, member).is_some();
+            if is_known { adopt(builder, *address) } else { None }
+        }
+        _ => None,
+    }
+}
+
+/// Whether a master goes on with the history that a replica has, and has all of it.
+fn goes_on(master: &Facts, copy: &Facts) -> bool {
+    let has_all = master.primary_offset >= copy.replica_offset;
+    has_all && same_replid(master.lineage.as_ref(), copy.lineage.as_ref())
+}
+
+/// The same for a master that was restarted since: from Redis 7.0 on it knows where its own history began.
+fn went_on(master: &Facts, copy: &Facts) -> bool {
+    let both = master.fork_position().zip(copy.position());
+    let has_all = both.is_some_and(|(fork, end)| fork.replid == end.replid && fork.offset >= end.offset);
+    has_all && !copy.primary_link_up && !copy.sync_in_progress
+}
+
+/// Whether the recorded primary is told to copy the keeper in the region of this master, itself or through others. The keeper knows the
+/// group only by its primary on record, so the copies get nothing, and the histories may differ for good.
+fn is_behind_keeper(builder: &PlanBuilder<'_>, master: Address) -> bool {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let source = |address| builder.facts(address)?.0.primary;
+    let sources = std::iter::successors(Some(group.primary), |address| source(*address));
+    let mut sources = sources.take(group.members.len() + 1);
+    let keeper = sources.find(|address| elsewhere.is_keeper(*address));
+    let is_there = |keeper| elsewhere.region(keeper) == elsewhere.region(master);
+    keeper.is_some_and(is_there) && elsewhere.are_apart(master, group.primary)
+}
+
+/// The members that have keys; `None` unless all have been seen, and none is loading.
+fn with_data<'a>(builder: &PlanBuilder<'a>) -> Option<Vec<Seen<'a>>> {
+    let mut found = Vec::new();
+    for (address, member) in &builder.group.members {
+        let seen = builder.facts(*address).filter(|_| builder.is_connected(*address));
+        let (facts, _) = seen.filter(|(facts, at)| *at >= builder.memory.took_over_at && !facts.loading)?;
+        if facts.keys > 0 {
+            found.push((*address, member, facts));
+        }
+    }
+    Some(found)
+}
+
+/// The replica with the last data, if all have lost their source, and it is certain whose data is the newest: offsets of different
+/// histories say nothing, but one that is not on record began after the backup.
+fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<'a>> {
+    let group = builder.group;
+    let is_lost = |(address, member, facts): &Seen<'_>| is_lost_copy(builder, *address, member, facts);
+    let is_on_record = |(_, member, facts): &&Seen<'_>| {
+        group.has_history_of(facts) || related(facts.lineage.as_ref(), member.lineage.as_ref())
+    };
+    let (known, new): (Vec<_>, Vec<_>) = copies.iter().partition(is_on_record);
+    let newest = if new.is_empty() { known } else { new };
+    let first = newest.first()?.2.lineage.as_ref();
+    let is_one_history = newest
+        .iter()
+        .all(|(_, _, facts)| same_replid(facts.lineage.as_ref(), first));
+    let best = newest
+        .into_iter()
+        .max_by_key(|(address, _, facts)| (facts.data_offset(), facts.keys, std::cmp::Reverse(*address)));
+    best.filter(|_| is_one_history && copies.iter().all(is_lost)).cloned()
+}
+
+/// Whether a replica was restarted and has got nothing since, from a source that is known. An unknown one may be the present primary,
+/// also behind a keeper.
+fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let is_master = |address: &Address| {
+        builder
+            .facts(*address)
+            .is_some_and(|(facts, _)| facts.role == Role::Primary)
+    };
+    let has_master = |keeper| {
+        let mut members = group.members.keys().filter(|address| is_master(address));
+        elsewhere.is_keeper(keeper) && members.any(|address| elsewhere.region(*address) == elsewhere.region(keeper))
+    };
+    let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
+    let got_nothing = facts.primary_link_down_ms.is_none() && !facts.primary_link_up && !facts.sync_in_progress;
+    let has_place = facts.replica_offset > Facts::NO_OFFSET;
+    let is_ours = member.quarantine.is_none() && evidence(group, elsewhere, address, member, facts).is_none();
+    got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
+}
+
+/// Whether a master was started together with a copy, and loaded nothing or an older snapshot. Offsets go on over changes of the primary.
+fn is_back_with_less(master: &Facts, copy: &Facts) -> bool {
+    let is_older = |fork: Position| master.primary_offset.max(fork.offset) < copy.data_offset();
+    let has_less = master.fork_position().is_some_and(is_older) || master.loaded_nothing();
+    has_less && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
+}
+
+/// Records a replica as a copy of the group, so that it can be promoted or reinstated like any other; and the last primary as one of the
+/// group that has an old copy.
+fn accept(builder: &PlanBuilder<'_>, best: &Seen<'_>, last_primary: Option<&Seen<'_>>) -> Option<Command> {
+    let recorded = |(address, member, facts): &Seen<'_>, old| {
+        let accepted = Member {
+            run_id: Some(facts.run_id.clone()),
+            lineage: facts.lineage.clone(),
+            synced: true,
+            non_empty: true,
+            old,
+            ..Member::clone(member)
+        };
+        (accepted != **member).then_some((*address, accepted))
+    };
+    let best = recorded(best, None)?;
+    let last_primary = last_primary.and_then(|seen| recorded(seen, Some(OldCopy::Restarted)));
+    let (group, on) = builder.target();
+    Some(Command::Learn {
+        group,
+        on,
+        members: [best].into_iter().chain(last_primary).collect(),
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Group, Instant, RunId, Sighting, Switch, Timestamp, Verdict};
+
+    use super::*;
+    use crate::detection::Tally;
+    use crate::planner::safety::brake;
+    use crate::planner::testing::scene;
+    use crate::planner::{self, Action, Elsewhere, Memory, Scene};
+
+    const NOW: Instant = Instant(1_000_000);
+    const KEEPER: &str = "10.0.0.9:6390";
+
+    /// The recorded primary stands in another region than the keeper.
+    struct Restored;
+
+    impl Elsewhere for Restored {
+        fn region(&self, address: Address) -> &str {
+            if address == ADDRESSES[0] { "bj" } else { "nj" }
+        }
+
+        fn is_keeper(&self, address: Address) -> bool {
+            address == KEEPER.parse().unwrap()
+        }
+
+        fn may_be_from_backup(&self) -> bool {
+            true
+        }
+    }
+
+    /// What is committed about a group from a backup, by INFO of its members.
+    fn planned(group: &Group, seen: &[Facts]) -> Option<Command> {
+        planned_by(group, seen, |scene| {
+            plan(&mut PlanBuilder::new(scene, &Memory::new(NOW), NOW))
+        })
+    }
+
+    fn planned_by(group: &Group, seen: &[Facts], plan: fn(&Scene<'_>) -> Option<Command>) -> Option<Command> {
+        let seen = ADDRESSES.into_iter().zip(seen).map(|(address, facts)| {
+            let verdict = if address == group.primary {
+                Verdict::Down { since: NOW }
+            } else {
+                Verdict::Up
+            };
+            let seen = Sighting {
+                verdict,
+                ..seen_up(facts.clone(), NOW)
+            };
+            (address, seen)
+        });
+        let reach = [1, 2].map(|node| (node, BTreeSet::from(ADDRESSES)));
+        let tally = Tally {
+            down: 3,
+            electorate: 3,
+            reach: BTreeMap::from(reach),
+            ..Tally::default()
+        };
+        let scene = Scene {
+            group,
+            sightings: &seen.collect(),
+            tally: &tally,
+            elsewhere: &Restored,
+            ..scene()
+        };
+        plan(&scene)
+    }
+
+    fn restarted(copy: &mut Facts, master: &mut Facts, had: u64) {
+        copy.primary_link_up = false;
+        copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
+        master.lineage.as_mut().unwrap().replid2 = Some("before the power cut".into());
+        master.second_offset = copy.replica_offset + had;
+    }
+
+    fn by_keeper(copy: &mut Facts, master: &mut Facts, keys: u64) {
+        copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
+        (copy.primary, master.keys) = (KEEPER.parse().ok(), keys);
+    }
+
+    /// A backup was from before the last switches, and a power cut has ended all histories since. The group had no primary.
+    #[test]
+    fn a_master_that_the_recorded_primary_has_copied_is_adopted_though_it_was_never_in_sync() {
+        let adopted = |change: fn(&mut Facts, &mut Facts)| {
+            let mut group = group();
+            group.unproven = true;
+            let never_in_sync = Member {
+                synced: false,
+                ..member("b")
+            };
+            group.members.insert(ADDRESSES[1], never_in_sync);
+            let (mut copy, mut master) = (facts("a", Role::Replica), facts("b", Role::Primary));
+            for facts in [&mut copy, &mut master] {
+                facts.lineage.as_mut().unwrap().replid = "since the power cut".into();
+            }
+            change(&mut copy, &mut master);
+            matches!(planned(&group, &[copy, master]), Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1])
+        };
+        assert!(adopted(|_, _| {}));
+        assert!(!adopted(
+            |copy, _| copy.lineage.as_mut().unwrap().replid = "its own".into()
+        ));
+        assert!(adopted(|copy, master| restarted(copy, master, 1)));
+        assert!(!adopted(|copy, master| restarted(copy, master, 0)), "it has less");
+        assert!(
+            adopted(|copy, master| by_keeper(copy, master, 7)),
+            "the keeper stands in the region of the master"
+        );
+        assert!(!adopted(|copy, master| by_keeper(copy, master, 0)));
+        assert!(!adopted(|copy, _| copy.role = Role::Primary));
+        assert!(!adopted(|_, master| master.role = Role::Replica));
+        assert!(!adopted(|_, master| master.run_id = RunId::new("restarted")));
+    }
+
+    fn brake_on(group: &mut Group) {
+        group.switches.extend((1..=3).map(|epoch| Switch {
+            revision: epoch,
+            from: ADDRESSES[0],
+            from_host: None,
+            to: ADDRESSES[0],
+            epoch,
+            at: Timestamp::default(),
+            automatic: true,
+            fork: None,
+            from_run_id: Some(RunId::new("a")),
+            to_run_id: None,
+        }));
+        assert!(brake::held_until(group, Timestamp::default()).is_some());
+    }
+
+    /// The first command of the whole planner, which has seen the same for a minute.
+    fn first_command(scene: &Scene<'_>) -> Option<Command> {
+        let earlier = NOW.minus(60_000);
+        let mut memory = Memory::new(earlier);
+        memory.observe(scene, earlier);
+        memory.switch_known = None;
+        let actions = planner::plan(scene, &memory, NOW).actions;
+        actions.into_iter().find_map(|action| match action {
+            Action::Propose(command) => Some(command),
+            _ => None,
+        })
+    }
+
+    /// All nodes were lost in the middle of a planned switch, and the backup knows nothing of it.
+    #[test]
+    fn a_primary_that_has_stepped_down_is_reinstated_despite_the_brake_unless_its_candidate_has_gone_on() {
+        let planned = |is_braked: bool, candidate: Role, follows: &str| {
+            let mut group = group();
+            group.unproven = true;
+            group.members.insert(ADDRESSES[1], member("b"));
+            if is_braked {
+                brake_on(&mut group);
+            }
+            let (mut former, mut other) = (facts("a", Role::Replica), facts("b", candidate));
+            (former.primary, former.primary_host, former.primary_port) = (None, follows.to_owned(), 0);
+            former.primary_link_up = false;
+            if candidate == Role::Primary {
+                let lineage = other.lineage.as_mut().unwrap();
+                lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, "new".into()));
+                other.second_offset = former.replica_offset + 1;
+            }
+            planned_by(&group, &[former, other], first_command)
+        };
+        let reinstated = planned(true, Role::Replica, Facts::NO_PRIMARY);
+        assert!(
+            matches!(reinstated, Some(Command::OpenFailover { candidate, .. }) if candidate == ADDRESSES[0]),
+            "{reinstated:?}"
+        );
+        let by_hand = planned(true, Role::Replica, "elsewhere");
+        assert!(!matches!(by_hand, Some(Command::OpenFailover { .. })), "{by_hand:?}");
+        for is_braked in [true, false] {
+            let adopted = planned(is_braked, Role::Primary, Facts::NO_PRIMARY);
+            assert!(
+                matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
+                "{adopted:?}"
+            );
+        }
+    }
+
+    /// The backup had several automatic switches of the last hour. The group had no primary for as long as the brake held.
+    #[test]
+    fn the_brake_on_flapping_does_not_hold_an_adoption_back() {
+        let mut group = group();
+        let never_in_sync = Member {
+            synced: false,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[1], never_in_sync);
+        brake_on(&mut group);
+        let proposed = |run_id| {
+            let seen = [facts("a", Role::Replica), facts(run_id, Role::Primary)];
+            planned_by(&group, &seen, first_command)
+        };
+        let adopted = proposed("b");
+        assert!(
+            matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
+            "{adopted:?}"
+        );
+        let restarted = proposed("restarted");
+        assert!(
+            matches!(&restarted, Some(Command::Learn { members, .. }) if members.contains_key(&ADDRESSES[1])),
+            "{restarted:?}"
+        );
+    }
+
+    /// The primary since the last switch had never saved its data. All others copied the keeper of its region, which knew the group
+    /// only by the primary on record.
+    #[test]
+    fn if_the_last_primary_is_back_empty_the_copy_with_most_data_is_accepted() {
+        let accepted = |change: fn(&mut Group, &mut [Facts; 3])| {
+            let mut group = group();
+            group.unproven = true;
+            group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+            group.members.get_mut(&ADDRESSES[1]).unwrap().old = Some(OldCopy::Restarted);
+            let mut seen = [
+                facts("a", Role::Replica),
+                facts("b", Role::Replica),
+                facts("c", Role::Primary),
+            ];
+            for copy in &mut seen[..2] {
+                copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
+                (copy.primary, copy.primary_link_up) = (KEEPER.parse().ok(), false);
+                copy.primary_link_down_ms = None;
+            }
+            (seen[0].replica_offset, seen[1].replica_offset) = (200, 100);
+            (seen[2].keys, seen[2].primary_offset) = (0, 0);
+            seen[2].lineage.as_mut().unwrap().replid = "fresh".into();
+            change(&mut group, &mut seen);
+            match planned(&group, &seen) {
+                Some(Command::Learn { members, .. }) => members.into_iter().next(),
+                _ => None,
+            }
+        };
+        let (address, member) = accepted(|_, _| {}).unwrap();
+        assert_eq!((address, member.has_copy()), (ADDRESSES[0], true));
+        assert_eq!(&*member.lineage.unwrap().replid, "before the power cut");
+        let (address, member) = accepted(|_, seen| seen[1].replica_offset = 300).unwrap();
+        assert_eq!((address, member.has_copy()), (ADDRESSES[1], true));
+        assert!(
+            accepted(|_, seen| seen[1].lineage.as_mut().unwrap().replid = "another".into()).is_none(),
+            "nobody knows which one is newer"
+        );
+        let has_an_old_one = |_: &mut Group, seen: &mut [Facts; 3]| {
+            (seen[1].lineage, seen[1].replica_offset) = (facts("b", Role::Replica).lineage, 300);
+        };
+        assert_eq!(accepted(has_an_old_one).map(|(address, _)| address), Some(ADDRESSES[0]));
+        assert!(
+            accepted(|group, _| group.unproven = false).is_none(),
+            "the record is right"
+        );
+        assert!(accepted(|_, seen| seen[2].keys = 1).is_none(), "a master with data");
+        let is_written_to = |_: &mut Group, seen: &mut [Facts; 3]| {
+            (seen[2].keys, seen[2].loaded) = (1, cfgserver_model::Loaded::Snapshot(0));
+        };
+        assert!(accepted(is_written_to).is_some(), "it loaded nothing");
+        fn old_snapshot(seen: &mut [Facts; 3], end: u64) {
+            (seen[2].keys, seen[2].primary_offset, seen[2].second_offset) = (1, end, end + 1);
+            seen[2].lineage.as_mut().unwrap().replid2 = Some("long ago".into());
+        }
+        assert!(accepted(|_, seen| old_snapshot(seen, 199)).is_some());
+        assert!(accepted(|_, seen| old_snapshot(seen, 200)).is_none(), "it has as much");
+        let has_run_for_long = |_: &mut Group, seen: &mut [Facts; 3]| {
+            old_snapshot(seen, 199);
+            seen[2].uptime_s += 3_600;
+        };
+        assert!(accepted(has_run_for_long).is_none(), "clients have written to it since");
+        assert!(accepted(|_, seen| seen[2].loading = true).is_none(), "it may have data");
+        assert!(
+            accepted(|_, seen| seen[1].sync_in_progress = true).is_none(),
+            "somebody gives it a copy"
+        );
+        assert!(
+            accepted(|_, seen| seen[1].primary = "10.0.0.8:6379".parse().ok()).is_none(),
+            "an instance that joined after the backup may be the primary"
+        );
+    }
+}

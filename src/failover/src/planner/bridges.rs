@@ -1,0 +1,314 @@
+//! Bridges: in each region without the primary, one replica copies the primary, and the others there copy that one. So the data
+//! crosses the link between the regions once.
+//!
+//! A replica that asks for a byte that its source does not have yet gets a full copy. So one that is to follow the bridge first
+//! receives nothing more, until the bridge has as much.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Age, Facts, Instant, Role, RunId, Verdict};
+use cfgserver_state::Command;
+
+use crate::planner::plan_builder::{LinkView, PlanBuilder};
+use crate::planner::safety::identity::was_primary;
+use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
+use crate::planner::{Action, Order, Scene, missing_keys};
+
+/// A bridge that is away for so long is replaced, if another replica there is well.
+const AWAY_MS: Age = 5_000;
+/// For so long a replica may wait for the bridge to catch up. After that it copies it anew: what it has more is not the group's.
+const CATCH_UP_MS: Age = 5_000;
+/// A replica that had to be sent back to the primary, because it could not connect to the bridge, stays there for so long.
+const REST_MS: Age = 5 * 60_000;
+/// Pause before an order is repeated.
+const RETRY_MS: Age = 1_000;
+/// Period of INFO of the bridge while a replica waits for it.
+const POLL_MS: Age = 50;
+
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    if builder.proposes() || !builder.sees_up(builder.group.primary) {
+        return;
+    }
+    let wanted = wanted(builder);
+    if wanted != builder.group.bridges {
+        let (group, on) = builder.target();
+        return builder.propose(Command::Bridge {
+            group,
+            on,
+            bridges: wanted,
+        });
+    }
+    for bridge in &builder.group.bridges {
+        if let Some(Verdict::Down { since }) = builder.sighting(*bridge).map(|seen| seen.verdict)
+            && builder.now < since.plus(AWAY_MS)
+        {
+            builder.wake_by(since.plus(AWAY_MS));
+        }
+    }
+    if builder.group.bridges.iter().any(|bridge| is_away(builder, *bridge)) {
+        // Another one may take over when it has been back for long enough.
+        let replicas = builder.group.replicas().map(|(address, _)| *address);
+        let back = replicas.filter(|one| builder.sees_up(*one) && back_for(builder, *one) < AWAY_MS);
+        let settled = back.filter_map(|one| Some(builder.memory.came_back_at(one)?.plus(AWAY_MS)));
+        if let Some(settled) = settled.min() {
+            builder.wake_by(settled);
+        }
+    }
+    let abroad: Vec<(Address, Address)> = builder
+        .group
+        .replicas()
+        .filter(|(_, member)| member.quarantine.is_none())
+        .filter_map(|(address, _)| match Source::of(builder.scene, *address) {
+            Source::Bridge(bridge) => Some((*address, bridge)),
+            Source::Primary | Source::Keeper(_) => None,
+        })
+        .collect();
+    // One after the other: each may have to copy everything.
+    for (address, bridge) in abroad {
+        if lead(builder, address, bridge) == Led::OnItsWay {
+            return;
+        }
+    }
+}
+
+/// The bridge of each region that needs one. The present one stays unless it is away or drained, and another is well.
+fn wanted(builder: &PlanBuilder<'_>) -> BTreeSet<Address> {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let home = elsewhere.region(group.primary);
+    if home.is_empty() {
+        return BTreeSet::new();
+    }
+    // It may ask for more replicas than would follow it then.
+    let needs_replicas = builder
+        .facts(group.primary)
+        .is_some_and(|(facts, _)| facts.needs_replicas);
+    if needs_replicas {
+        return BTreeSet::new();
+    }
+    let mut abroad: BTreeMap<&str, Vec<Address>> = BTreeMap::new();
+    for (address, member) in group.replicas() {
+        let region = elsewhere.region(*address);
+        let facts = builder.facts(*address);
+        let is_left_alone = facts.is_some_and(|(facts, _)| builder.scene.is_left_abroad(*address, &facts));
+        if region != home && !region.is_empty() && member.quarantine.is_none() && !is_left_alone {
+            abroad.entry(region).or_default().push(*address);
+        }
+    }
+    let several = abroad.into_values().filter(|replicas| replicas.len() > 1);
+    several.filter_map(|replicas| choose(builder, &replicas)).collect()
+}
+
+fn choose(builder: &PlanBuilder<'_>, replicas: &[Address]) -> Option<Address> {
+    let is_drained = |address: Address| builder.scene.elsewhere.is_drained(address);
+    let stays = |bridge: &Address| {
+        let may_stay = !is_away(builder, *bridge) && !is_drained(*bridge) && !lacks_keys(builder, *bridge);
+        may_stay && can_all_follow(builder, *bridge, replicas)
+    };
+    let present = replicas.iter().copied().find(|one| builder.group.bridges.contains(one));
+    if let Some(bridge) = present.filter(stays) {
+        return Some(bridge);
+    }
+    let followers = |bridge: Address| {
+        let follows = |other: &&Address| {
+            builder
+                .facts(**other)
+                .is_some_and(|(facts, _)| facts.primary == Some(bridge))
+        };
+        replicas.iter().filter(follows).count()
+    };
+    // After a cut all of them come back, one after the other: the present bridge gets the time for that.
+    let is_just_back = |one: &Address| present.is_some() && back_for(builder, *one) < AWAY_MS;
+    let fit = replicas
+        .iter()
+        .copied()
+        .filter(|one| may_pass_on(builder, *one, replicas) && !is_just_back(one));
+    let next = fit.max_by_key(|one| {
+        let facts = builder.facts(*one).map(|(facts, _)| facts);
+        let has = facts
+            .as_ref()
+            .map(|facts| (facts.is_receiving(), followers(*one), facts.replica_offset));
+        (has, std::cmp::Reverse(*one))
+    });
+    // Without a bridge each copies the primary itself.
+    let is_left =
+        |one: &Address| Some(*one) != present && builder.sees_up(*one) && !is_drained(*one) && !is_just_back(one);
+    next.or(present.filter(|_| !replicas.iter().any(is_left)))
+}
+
+/// For how long a member has not been Down.
+fn back_for(builder: &PlanBuilder<'_>, address: Address) -> Age {
+    let back_at = builder.memory.back_at.get(&address);
+    back_at.map_or(Age::MAX, |at| at.map_or(0, |at| builder.now.since(at)))
+}
+
+/// Whether a copy of this replica can be loaded by the others there. One that cannot loses its data, and asks again at once.
+fn can_all_follow(builder: &PlanBuilder<'_>, bridge: Address, replicas: &[Address]) -> bool {
+    let Some((facts, _)) = builder.facts(bridge) else {
+        return true;
+    };
+    let is_there = |other: &&Address| builder.sees_up(**other) && !builder.scene.elsewhere.is_drained(**other);
+    replicas.iter().filter(is_there).all(|other| {
+        let other = builder.facts(*other);
+        other.is_none_or(|(other, _)| other.release.can_load_data_of(&facts.release))
+    })
+}
+
+/// Whether a bridge is down, or has had no link to the primary for a while. One that copies is not away.
+fn is_away(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
+    let Some(seen) = builder.sighting(bridge) else {
+        return false;
+    };
+    if let Verdict::Down { since } = seen.verdict {
+        return builder.now.since(since) >= AWAY_MS;
+    }
+    builder.facts(bridge).is_some_and(|(facts, at)| {
+        let cut_off_ms = facts.primary_link_down_ms.unwrap_or(Age::MAX);
+        let is_new = builder.now.since(at) < AWAY_MS;
+        is_new && facts.is_cut_off() && !facts.is_copying() && cut_off_ms >= AWAY_MS
+    })
+}
+
+/// Whether a replica can pass on what the primary writes. Before Redis 4 a chain has offsets of its own, and a copy of a newer
+/// release would wipe an older one.
+fn may_pass_on(builder: &PlanBuilder<'_>, address: Address, replicas: &[Address]) -> bool {
+    let Some((facts, _)) = builder.facts(address) else {
+        return false;
+    };
+    // With the bridge, all that copy it are cut off. A former primary that is back follows the present one next.
+    let is_behind = |followed| followed != address && builder.group.bridges.contains(&followed);
+    let is_linked = match facts.role {
+        Role::Primary => was_primary(builder.group, address),
+        Role::Replica if facts.is_copying() => false,
+        Role::Replica if facts.primary == Some(builder.group.primary) => facts.primary_link_up,
+        Role::Replica => facts.primary.is_some_and(is_behind),
+    };
+    let was_in_sync = builder.group.members.get(&address).is_some_and(|member| member.synced);
+    let is_free = !builder.scene.elsewhere.is_drained(address);
+    let has_ids = facts.lineage.is_some();
+    let is_there = builder.sees_up(address) && is_linked && is_free;
+    let is_complete = !lacks_keys(builder, address);
+    is_there && was_in_sync && has_ids && is_complete && can_all_follow(builder, address, replicas)
+}
+
+/// Whether a replica has dropped keys: whoever copies it would lack them, too.
+fn lacks_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let facts = builder.facts(address);
+    facts.is_some_and(|(facts, _)| missing_keys(builder.group, builder.scene.sightings, address, &facts).is_some())
+}
+
+/// Whether an order takes a replica from its bridge back to the primary.
+pub(super) fn sends_back(scene: &Scene<'_>, address: Address, order: &Order) -> bool {
+    let group = scene.group;
+    let is_to_primary = matches!(order, Order::Follow { primary, .. } if *primary == group.primary);
+    let follows_bridge = || {
+        let facts = scene.sightings.get(&address)?.facts.clone()?;
+        let followed = scene.with_names_found(facts).primary?;
+        Some(Source::of(scene, address) == Source::Bridge(followed))
+    };
+    is_to_primary && group.failover.is_none() && follows_bridge() == Some(true)
+}
+
+#[derive(PartialEq, Eq)]
+enum Led {
+    /// It follows its bridge, or nothing can be done now.
+    Settled,
+    OnItsWay,
+}
+
+/// Has a replica follow the bridge of its region.
+fn lead(builder: &mut PlanBuilder<'_>, address: Address, bridge: Address) -> Led {
+    let facts = builder.facts(address).filter(|_| builder.takes_orders(address));
+    let Some((facts, facts_at)) = facts.filter(|(facts, _)| facts.role == Role::Replica) else {
+        return Led::Settled;
+    };
+    if builder.scene.is_left_abroad(address, &facts) {
+        return Led::Settled;
+    }
+    if facts.primary == Some(bridge) {
+        let copies = facts.is_copying();
+        return if copies { Led::OnItsWay } else { Led::Settled };
+    }
+    let is_recorded = recorded_process(builder, address).is_some();
+    let refused = builder.memory.bridge_refused_at.get(&address);
+    let rests = refused.is_some_and(|at| builder.now.since(*at) < REST_MS);
+    if !is_recorded || rests || facts.is_copying() || !is_well(builder, bridge) {
+        return Led::Settled;
+    }
+    // A bridge copies the primary, which may have lost its data. A replica on hold has passed this check.
+    let last = builder.memory.orders.get(&address);
+    let is_held = last.is_some_and(|last| last.order == Order::Hold);
+    if !is_held && !may_copy_primary(builder, (&facts, facts_at), Instant(0)) {
+        return Led::Settled;
+    }
+    if let Some(last) = last {
+        let failed = matches!(last.answer, Some(Err(_)));
+        if last.answer.is_none() || failed && builder.now < last.at.plus(RETRY_MS) {
+            builder.wake_by(builder.now.plus(RETRY_MS));
+            return Led::OnItsWay;
+        }
+    }
+    let seen_at = builder.sighting(address).and_then(|seen| seen.facts_at);
+    let LinkView::Ready {
+        facts,
+        facts_at,
+        reading,
+    } = builder.link(address, &facts.run_id)
+    else {
+        return Led::OnItsWay;
+    };
+    if seen_at.is_some_and(|at| at > facts_at) {
+        // Its link may be up again since.
+        if !reading {
+            builder.act(Action::ReadInfo(address));
+        }
+        return Led::OnItsWay;
+    }
+    if facts.is_receiving() {
+        builder.order(address, &facts.run_id, Order::Hold);
+    } else if has_as_much(builder, bridge, &facts, facts_at) {
+        order_to_copy(builder, (address, &facts.run_id), bridge, false);
+    }
+    Led::OnItsWay
+}
+
+/// Whether a bridge follows the primary, and has the data of the group.
+fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
+    let Some((facts, _)) = builder.facts(bridge).filter(|_| builder.sees_up(bridge)) else {
+        return false;
+    };
+    let member = builder.group.members.get(&bridge).filter(|member| member.has_copy());
+    let is_recorded = member.is_some_and(|member| member.run_id.as_ref() == Some(&facts.run_id));
+    is_recorded && facts.is_receiving() && facts.primary == Some(builder.group.primary)
+}
+
+/// Whether a bridge has all that a replica had at `since`, when it received nothing more. One with other data copies it anyway.
+fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<Facts>, since: Instant) -> bool {
+    let Some(run_id): Option<RunId> = builder.facts(bridge).map(|(facts, _)| facts.run_id.clone()) else {
+        return false;
+    };
+    let LinkView::Ready {
+        facts,
+        facts_at,
+        reading,
+    } = builder.link(bridge, &run_id)
+    else {
+        return false;
+    };
+    let lineages = replica.lineage.as_ref().zip(facts.lineage.as_ref());
+    let is_related = lineages.is_some_and(|(its, bridges)| its.related(bridges));
+    if !is_related || facts.replica_offset >= replica.replica_offset || builder.now.since(since) >= CATCH_UP_MS {
+        return true;
+    }
+    let due = facts_at.plus(POLL_MS);
+    if !reading && builder.now >= due {
+        builder.act(Action::ReadInfo(bridge));
+    } else {
+        builder.wake_by(due.max(builder.now.plus(1)));
+    }
+    false
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,190 @@
+//! Why a replica would refuse writes, or drop keys, as the primary. Replicas mind neither their `maxmemory` nor a failed save nor
+//! a minimum of replicas.
+
+use std::fmt;
+
+use cfgserver_model::text::{count, data_size};
+use cfgserver_model::{Facts, MemorySizes};
+
+use crate::planner::data::estimate::ORDINARY_PART;
+
+/// Less than this part of `maxmemory` is soon written.
+const HEADROOM_PART: u64 = 16;
+
+/// Why a replica would refuse writes, or drop keys, as the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hindrance {
+    /// The data does not fit into its `maxmemory`.
+    Memory {
+        /// What it uses, in bytes.
+        used: u64,
+        /// Its `maxmemory`.
+        limit: u64,
+    },
+    /// Its append-only file cannot be written.
+    Log,
+    /// Its last snapshot failed. That matters only if it saves by itself (`save`, `stop-writes-on-bgsave-error`).
+    Snapshot,
+}
+
+impl Hindrance {
+    /// Whether INFO alone shows it.
+    pub fn is_certain(self) -> bool {
+        self != Self::Snapshot
+    }
+}
+
+impl fmt::Display for Hindrance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Memory { used, limit } => write!(
+                f,
+                "has a maxmemory of {}, which is less than the primary has, and uses {}",
+                data_size(*limit),
+                data_size(*used)
+            ),
+            Self::Log => f.write_str("cannot write its append-only file, so it would refuse writes: its log says why"),
+            Self::Snapshot => {
+                f.write_str("could not save its last snapshot, so it would refuse writes: its log says why")
+            }
+        }
+    }
+}
+
+/// A replica whose keys do not fit into its `maxmemory`: as the primary it would evict some at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TooLittleMemory {
+    /// Its `maxmemory`, in bytes.
+    pub limit: u64,
+    /// How many keys it has.
+    pub keys: u64,
+}
+
+impl fmt::Display for TooLittleMemory {
+    /// The memory that it uses is left out: a text must not change from look to look.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "would drop some of its {} as the primary: they do not fit into its maxmemory of {} (CONFIG SET maxmemory there)",
+            count(self.keys, "key"),
+            data_size(self.limit)
+        )
+    }
+}
+
+fn is_full(memory: MemorySizes) -> bool {
+    memory.limit > 0 && memory.used > memory.limit - memory.limit / HEADROOM_PART
+}
+
+/// Whether a replica would drop keys as the primary that the present one keeps.
+pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Option<TooLittleMemory> {
+    let memory = replica.memory;
+    let evicts = memory.evicts && memory.limit > 0 && replica.keys > 0;
+    let over = memory
+        .used
+        .saturating_sub(memory.uncounted)
+        .saturating_sub(memory.limit);
+    // A primary that evicts is always full, and its replicas use a little more or less than it does.
+    let tolerated = match primary.map(|primary| primary.memory) {
+        Some(its) if its.limit > 0 && its.limit <= memory.limit => return None,
+        Some(its) if its.evicts && is_full(its) => memory.limit / HEADROOM_PART,
+        Some(_) => 0,
+        // The primary had a larger limit if the replica got so much more than its own.
+        None => memory.limit / ORDINARY_PART,
+    };
+    (evicts && over > tolerated).then_some(TooLittleMemory {
+        limit: memory.limit,
+        keys: replica.keys,
+    })
+}
+
+/// What hinders a replica more than the present primary, if that is known.
+pub fn hindrance(replica: &Facts, primary: Option<&Facts>) -> Option<Hindrance> {
+    let (used, limit) = (replica.memory.used, replica.memory.limit);
+    // A cache is always full. Where the primary is as small, a switch changes nothing.
+    let has_less = primary.is_none_or(|primary| primary.memory.limit == 0 || primary.memory.limit > limit);
+    if is_full(replica.memory) && has_less {
+        return Some(Hindrance::Memory { used, limit });
+    }
+    let is_worse = |failed: fn(&Facts) -> bool| failed(replica) && !primary.is_some_and(failed);
+    if is_worse(|facts| facts.log_failed) {
+        return Some(Hindrance::Log);
+    }
+    is_worse(|facts| facts.snapshot_failed).then_some(Hindrance::Snapshot)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Address, Instant, Role};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{Memory, Purpose, Scene, select};
+
+    const NOW: Instant = Instant(100_000);
+
+    #[test]
+    fn a_replica_is_hindered_by_what_the_primary_does_not_have() {
+        let with = |role, limit, used, snapshot_failed| {
+            let mut facts = facts("a", role);
+            facts.memory = MemorySizes {
+                used,
+                limit,
+                ..MemorySizes::default()
+            };
+            facts.snapshot_failed = snapshot_failed;
+            facts
+        };
+        let small = with(Role::Replica, 100, 98, false);
+        let memory = Some(Hindrance::Memory { used: 98, limit: 100 });
+        assert_eq!(hindrance(&small, None), memory);
+        for (limit, expected) in [(0, memory), (200, memory), (100, None), (50, None)] {
+            assert_eq!(
+                hindrance(&small, Some(&with(Role::Primary, limit, 98, false))),
+                expected,
+                "{limit}"
+            );
+        }
+        assert_eq!(hindrance(&with(Role::Replica, 100, 90, false), None), None);
+        let unsaved = with(Role::Replica, 0, 98, true);
+        let primary = |snapshot_failed| with(Role::Primary, 0, 98, snapshot_failed);
+        assert_eq!(hindrance(&unsaved, Some(&primary(false))), Some(Hindrance::Snapshot));
+        assert_eq!(hindrance(&unsaved, Some(&primary(true))), None);
+    }
+
+    #[test]
+    fn of_equally_good_replicas_one_that_would_refuse_writes_is_the_last() {
+        let mut group = group();
+        group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+        let faults: [fn(&mut Facts); 3] = [
+            |facts| (facts.memory.limit, facts.memory.used) = (100, 101),
+            |facts| facts.snapshot_failed = true,
+            |facts| facts.needs_replicas = true,
+        ];
+        let last = |fault: fn(&mut Facts), at: Address, written: u64, purpose| {
+            let seen = |run_id: &str, address: Address| {
+                let mut facts = facts(run_id, Role::Replica);
+                if address == at {
+                    fault(&mut facts);
+                    facts.replica_offset += written;
+                }
+                (address, seen_up(facts, NOW))
+            };
+            let sightings = BTreeMap::from([seen("b", ADDRESSES[1]), seen("c", ADDRESSES[2])]);
+            let mut scene: Scene<'_> = scene();
+            (scene.group, scene.sightings) = (&group, &sightings);
+            select(&scene, &Memory::new(NOW), purpose, NOW).fit[1]
+        };
+        for at in [ADDRESSES[1], ADDRESSES[2]] {
+            for fault in faults {
+                assert_eq!(last(fault, at, 0, Purpose::Outage), at);
+            }
+            // After an outage the data decides. While the primary is well, nothing is lost whoever takes over.
+            assert_ne!(last(faults[0], at, 50, Purpose::Outage), at);
+            assert_eq!(last(faults[0], at, 50, Purpose::Standby), at);
+        }
+    }
+}

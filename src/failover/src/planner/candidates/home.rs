@@ -1,0 +1,217 @@
+//! Automatic failovers stay in the region of the primary: a replica elsewhere lacks more, and its clients are far away. The
+//! exception is the way back to the home of a pool.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, FailoverRegion, Member};
+
+use crate::planner::candidates::selection::PRIORITY_DEFAULT;
+use crate::planner::candidates::unfit::Unfit;
+use crate::planner::data::missing_keys::missing;
+use crate::planner::plan_builder::PlanBuilder;
+
+/// Why an automatic failover does not leave for this replica, if it stands in another region.
+pub(super) fn check(builder: &PlanBuilder<'_>, address: Address) -> Result<(), Unfit> {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let (home, its) = (elsewhere.region(group.primary), elsewhere.region(address));
+    if !elsewhere.are_apart(group.primary, address) {
+        return Ok(());
+    }
+    let may_leave = match group.config.failover_region {
+        FailoverRegion::Any => true,
+        FailoverRegion::Same => false,
+        FailoverRegion::Auto => !has_another_at_home(builder, home),
+    };
+    if may_leave || taken_over_by(builder) == Some(its) {
+        return Ok(());
+    }
+    Err(Unfit::Abroad {
+        home: Arc::from(home),
+        its: Arc::from(its),
+    })
+}
+
+/// Whether a replica stands in another region than the primary is to be in.
+pub(super) fn is_abroad(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let elsewhere = builder.scene.elsewhere;
+    let wanted = taken_over_by(builder).unwrap_or_else(|| elsewhere.region(builder.group.primary));
+    elsewhere.region(address) != wanted && !leads_back(builder, address)
+}
+
+/// Whether a replica stands in the home of its pool while the primary does not, and a failover may lead there.
+pub(super) fn leads_back(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let (group, scene) = (builder.group, builder.scene);
+    let is_given_up = |address| scene.elsewhere.taken_over_by(address, scene.times.log).is_some();
+    scene.elsewhere.home(&group.name) == Some(scene.elsewhere.region(address))
+        && scene.elsewhere.are_apart(group.primary, address)
+        && group.config.failover_region != FailoverRegion::Same
+        && !is_given_up(address)
+        && !is_given_up(group.primary)
+}
+
+pub(super) fn taken_over_by<'a>(builder: &PlanBuilder<'a>) -> Option<&'a str> {
+    let scene = builder.scene;
+    scene.elsewhere.taken_over_by(scene.group.primary, scene.times.log)
+}
+
+/// Whether a group has another instance in its region that may be promoted, however that is now. One that has dropped keys will not
+/// be, however long the others wait.
+fn has_another_at_home(builder: &PlanBuilder<'_>, home: &str) -> bool {
+    let may_lead = |address: Address, member: &Member| {
+        let has_priority = member.priority.unwrap_or(PRIORITY_DEFAULT) > 0;
+        let facts = builder.facts(address);
+        let lacks_keys = || facts.is_some_and(|(facts, _)| missing(builder, address, &facts).is_some());
+        member.quarantine.is_none() && member.has_copy() && has_priority && !lacks_keys()
+    };
+    let mut replicas = builder.group.replicas();
+    replicas.any(|(address, member)| builder.scene.elsewhere.region(*address) == home && may_lead(*address, member))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Group, GroupName, Instant, Role, Timestamp};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{Elsewhere, Memory, Purpose, Scene, select};
+
+    const NOW: Instant = Instant(100_000);
+
+    /// The last address is in nj, and the others are in bj.
+    struct Regions {
+        is_lost: bool,
+        home: Option<&'static str>,
+    }
+
+    impl Elsewhere for Regions {
+        fn region(&self, address: Address) -> &str {
+            if address == ADDRESSES[2] { "nj" } else { "bj" }
+        }
+
+        fn home(&self, _: &GroupName) -> Option<&str> {
+            self.home
+        }
+
+        fn taken_over_by(&self, primary: Address, _: Timestamp) -> Option<&str> {
+            (self.is_lost && self.region(primary) == "bj").then_some("nj")
+        }
+    }
+
+    /// The replica that is promoted, if these are up.
+    fn chosen(up: &[usize], rule: FailoverRegion, purpose: Purpose, is_lost: bool) -> Option<usize> {
+        chosen_of(&[1, 2], up, rule, purpose, is_lost)
+    }
+
+    fn chosen_of(
+        replicas: &[usize],
+        up: &[usize],
+        rule: FailoverRegion,
+        purpose: Purpose,
+        is_lost: bool,
+    ) -> Option<usize> {
+        let mut group = group();
+        group.config.failover_region = rule;
+        let members = [0].iter().chain(replicas);
+        group.members = members
+            .map(|at| (ADDRESSES[*at], member(["a", "b", "c"][*at])))
+            .collect();
+        chosen_in(&group, up, purpose, is_lost)
+    }
+
+    fn chosen_in(group: &Group, up: &[usize], purpose: Purpose, is_lost: bool) -> Option<usize> {
+        let up = Vec::from_iter(up.iter().map(|at| (*at, 100)));
+        chosen_by_offsets(group, &up, purpose, Regions { is_lost, home: None })
+    }
+
+    fn chosen_by_offsets(group: &Group, up: &[(usize, u64)], purpose: Purpose, regions: Regions) -> Option<usize> {
+        let seen = up.iter().map(|(at, offset)| {
+            let mut facts = facts(["a", "b", "c"][*at], Role::Replica);
+            facts.replica_offset = *offset;
+            (ADDRESSES[*at], seen_up(facts, NOW))
+        });
+        let sightings = seen.collect::<BTreeMap<_, _>>();
+        let scene = Scene {
+            group,
+            sightings: &sightings,
+            elsewhere: &regions,
+            ..scene()
+        };
+        let (address, _) = select(&scene, &Memory::new(NOW), purpose, NOW).chosen?;
+        ADDRESSES.iter().position(|known| *known == address)
+    }
+
+    #[test]
+    fn an_automatic_failover_stays_in_its_region_while_the_group_has_another_instance_there() {
+        let outage = |up: &[usize], rule| chosen(up, rule, Purpose::Outage, false);
+        assert_eq!(outage(&[1, 2], FailoverRegion::Auto), Some(1));
+        assert_eq!(outage(&[2], FailoverRegion::Auto), None, "the other one there is down");
+        assert_eq!(outage(&[2], FailoverRegion::Any), Some(2));
+        let alone = |rule| chosen_of(&[2], &[2], rule, Purpose::Outage, false);
+        assert_eq!(alone(FailoverRegion::Auto), Some(2));
+        assert_eq!(alone(FailoverRegion::Same), None);
+        // One that never had the data will not be promoted, however long the others wait.
+        let mut group = group();
+        group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+        let empty = group.members.get_mut(&ADDRESSES[1]).unwrap();
+        empty.synced = false;
+        assert_eq!(chosen_in(&group, &[1, 2], Purpose::Outage, false), Some(2));
+    }
+
+    #[test]
+    fn a_failover_leads_back_home_where_that_costs_no_data_and_makes_no_second_primary() {
+        let mut group = group();
+        group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+        let chosen = |group: &Group, up: &[(usize, u64)], purpose, home| {
+            let regions = Regions {
+                is_lost: false,
+                home: Some(home),
+            };
+            chosen_by_offsets(group, up, purpose, regions)
+        };
+        let (equal, behind, alone) = ([(1, 100), (2, 100)], [(1, 100), (2, 90)], [(2, 100)]);
+        assert_eq!(chosen(&group, &equal, Purpose::Outage, "nj"), Some(2));
+        assert_eq!(chosen(&group, &equal, Purpose::Forced, "nj"), Some(2));
+        assert_eq!(chosen(&group, &equal, Purpose::Outage, "bj"), Some(1));
+        assert_eq!(chosen(&group, &behind, Purpose::Outage, "nj"), Some(1));
+        assert_eq!(
+            chosen(&group, &alone, Purpose::Outage, "nj"),
+            None,
+            "the link may be cut"
+        );
+        assert_eq!(chosen(&group, &alone, Purpose::Standby, "nj"), None);
+        assert_eq!(
+            chosen(&group, &behind, Purpose::Planned, "nj"),
+            Some(2),
+            "it catches up"
+        );
+        assert_eq!(chosen(&group, &alone, Purpose::Planned, "nj"), Some(2));
+        group.config.failover_region = FailoverRegion::Same;
+        assert_eq!(chosen(&group, &equal, Purpose::Outage, "nj"), Some(1));
+        assert_eq!(chosen(&group, &equal, Purpose::Planned, "nj"), Some(1));
+    }
+
+    #[test]
+    fn operators_may_leave_the_region() {
+        let rule = FailoverRegion::Same;
+        assert_eq!(chosen(&[2], rule, Purpose::Forced, false), Some(2));
+        assert_eq!(
+            chosen(&[1, 2], rule, Purpose::Forced, false),
+            Some(1),
+            "the nearest first"
+        );
+        assert_eq!(
+            chosen(&[2], rule, Purpose::Planned, false),
+            None,
+            "that is a switch of regions"
+        );
+        assert_eq!(
+            chosen(&[1, 2], rule, Purpose::Outage, true),
+            Some(2),
+            "the region is given up"
+        );
+    }
+}

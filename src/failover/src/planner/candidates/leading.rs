@@ -1,0 +1,281 @@
+//! May a replica lead its group? What speaks against that apart from the age of its data, and which failovers mind it:
+//!
+//! | | the primary is lost | by plan |
+//! |---|---|---|
+//! | it would evict keys, or refuse writes, as the primary | no: such replicas come last | yes |
+//! | copies in other regions could not follow its release | no | yes |
+//!
+//! A primary that is back with a little less than a replica has goes before one that would keep fewer keys.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Facts, KeyCount};
+
+use crate::planner::candidates::hindrance::{hindrance, too_little_memory};
+use crate::planner::candidates::release::left_behind;
+use crate::planner::candidates::selection::Purpose;
+use crate::planner::candidates::unfit::Unfit;
+use crate::planner::data::missing_keys::{MissingKeys, missing};
+use crate::planner::plan_builder::PlanBuilder;
+
+/// Everything that speaks against this replica as the primary.
+pub(super) fn check(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, facts: &Facts) -> Result<(), Unfit> {
+    if !purpose.has_primary() {
+        let is_back = matches!(purpose, Purpose::Returned { .. });
+        let fault = is_back.then(|| keeps_fewer_keys(builder, address, facts)).flatten();
+        return fault.map_or(Ok(()), Err);
+    }
+    let primary = builder.facts(builder.group.primary).map(|(facts, _)| facts);
+    let primary = primary.as_deref();
+    let mut faults: Vec<Unfit> = missing(builder, address, facts)
+        .map(Unfit::MissingKeys)
+        .into_iter()
+        .collect();
+    let hindered = hindrance(facts, primary).filter(|found| purpose.moves_by_plan() && found.is_certain());
+    faults.extend(match hindered {
+        Some(hindered) => Some(Unfit::Hindered(hindered)),
+        None => too_little_memory(facts, primary).map(Unfit::TooLittleMemory),
+    });
+    if purpose.moves_by_plan() {
+        faults.extend(copies_left_behind(builder, purpose, address, facts));
+    }
+    match faults.len() {
+        0 => Ok(()),
+        1 => faults.pop().map_or(Ok(()), Err),
+        _ => Err(Unfit::Several(faults.into())),
+    }
+}
+
+/// What a replica has dropped, or would drop as the primary, if that leaves fewer keys than the present primary has.
+fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<Unfit> {
+    let (primary, _) = builder.facts(builder.group.primary)?;
+    let would_keep = || {
+        let fault = too_little_memory(facts, Some(&primary))?;
+        let used = facts.memory.used.saturating_sub(facts.memory.uncounted).max(1);
+        let kept = u128::from(facts.keys) * u128::from(fault.limit) / u128::from(used);
+        Some((Unfit::TooLittleMemory(fault), kept))
+    };
+    let missing = missing(builder, address, facts).map(|fault| (Unfit::MissingKeys(fault), u128::from(facts.keys)));
+    let (fault, kept) = missing.or_else(would_keep)?;
+    (kept < u128::from(primary.keys)).then_some(fault)
+}
+
+/// What speaks against a replica that has everything which its primary has written. Both have just been asked.
+pub fn fault_beside(replica: &Facts, primary: &Facts) -> Option<Unfit> {
+    let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
+    let counts = counts.filter(|(has, wanted)| has.offset >= wanted.offset);
+    let missing = counts.and_then(|(has, wanted)| MissingKeys::between(has, wanted));
+    let hindered = || hindrance(replica, Some(primary)).filter(|found| found.is_certain());
+    missing
+        .map(Unfit::MissingKeys)
+        .or_else(|| hindered().map(Unfit::Hindered))
+}
+
+/// A copy in another region that follows the present primary, and could not follow this replica. The present primary may be about to
+/// be upgraded, as may be what stands on a drained host.
+fn copies_left_behind(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, facts: &Facts) -> Option<Unfit> {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let stays = |other: Address| {
+        let is_elsewhere = elsewhere.are_apart(other, address) && !elsewhere.is_drained(other);
+        let follows = purpose != Purpose::Twin || elsewhere.part_together(address, other);
+        is_elsewhere && follows && other != group.primary
+    };
+    let (other, its) = left_behind(group, builder.scene.sightings, address, stays)?;
+    Some(Unfit::LeavesBehind {
+        other,
+        why: Arc::from(format!(
+            "runs {}, and {other} in region {} runs {its}",
+            facts.release,
+            elsewhere.region(other)
+        )),
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Instant, MemorySizes, Role, ServerRelease, Sighting, StreamHistory};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{Elsewhere, Memory, Scene, replica_fault};
+
+    const NOW: Instant = Instant(100_000);
+    const REPLICA: Address = ADDRESSES[1];
+
+    /// The last address is in another region.
+    struct Regions {
+        part_together: bool,
+    }
+
+    impl Elsewhere for Regions {
+        fn region(&self, address: Address) -> &str {
+            if address == ADDRESSES[2] { "nj" } else { "bj" }
+        }
+
+        fn part_together(&self, _: Address, _: Address) -> bool {
+            self.part_together
+        }
+    }
+
+    fn seen(facts: Facts) -> Sighting {
+        let mut history = StreamHistory::default();
+        history.note(&facts, NOW);
+        Sighting {
+            written: history.into(),
+            ..seen_up(facts, NOW)
+        }
+    }
+
+    /// What speaks against a replica at home, for each purpose; there is another one in nj.
+    fn against(purpose: Purpose, change: impl Fn(&mut Facts, &mut Facts)) -> Option<Unfit> {
+        look(change, |scene, memory| {
+            replica_fault(scene, memory, purpose, REPLICA, NOW)
+        })
+    }
+
+    fn look<T>(change: impl Fn(&mut Facts, &mut Facts), see: impl FnOnce(&Scene<'_>, &Memory) -> T) -> T {
+        let mut group = group();
+        group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
+        let (mut primary, mut replica) = (facts("a", Role::Primary), facts("b", Role::Replica));
+        (primary.keys, replica.keys) = (10_000, 10_000);
+        let mut far = replica.clone();
+        far.run_id = cfgserver_model::RunId::new("c");
+        change(&mut primary, &mut replica);
+        let all = [(ADDRESSES[0], primary), (REPLICA, replica), (ADDRESSES[2], far)];
+        let sightings: BTreeMap<_, _> = all.into_iter().map(|(address, facts)| (address, seen(facts))).collect();
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            elsewhere: &Regions { part_together: false },
+            ..scene()
+        };
+        see(&scene, &Memory::new(NOW))
+    }
+
+    const EACH: [Purpose; 6] = [
+        Purpose::Outage,
+        Purpose::Forced,
+        Purpose::Standby,
+        Purpose::Planned,
+        Purpose::Coordinated,
+        Purpose::OldData,
+    ];
+
+    #[test]
+    fn each_failover_minds_what_it_would_lose() {
+        let minded = |change: fn(&mut Facts, &mut Facts)| EACH.map(|purpose| against(purpose, change).is_some());
+        assert_eq!(minded(|_, _| {}), [false; 6]);
+        assert_eq!(
+            minded(|_, replica| replica.keys = 8_000),
+            [false, false, true, true, true, false]
+        );
+        assert_eq!(
+            minded(|_, replica| replica.keys = 1_400),
+            [true, true, true, true, true, false]
+        );
+        assert_eq!(
+            minded(|_, replica| replica.keys = 0),
+            [true, true, true, true, true, false]
+        );
+        let evicts = |_: &mut Facts, replica: &mut Facts| {
+            (replica.memory.used, replica.memory.limit, replica.memory.evicts) = (14 << 20, 6 << 20, true);
+        };
+        assert_eq!(minded(evicts), [false, false, true, true, true, false]);
+        let refuses = |_: &mut Facts, replica: &mut Facts| {
+            (replica.memory.used, replica.memory.limit) = (14 << 20, 6 << 20);
+        };
+        assert_eq!(minded(refuses), [false, false, false, true, true, false]);
+        let newer = |_: &mut Facts, replica: &mut Facts| replica.release = ServerRelease::redis("8.2.3");
+        assert_eq!(minded(newer), [false, false, false, true, true, false]);
+        let all_are_newer = |primary: &mut Facts, replica: &mut Facts| {
+            (primary.release, replica.release) = (ServerRelease::redis("8.2.3"), ServerRelease::redis("8.2.3"));
+        };
+        assert_eq!(minded(all_are_newer), [false; 6], "the copy in nj is cut off already");
+    }
+
+    #[test]
+    fn the_half_that_parts_may_run_a_newer_release_than_the_copies_that_stay() {
+        let newer = |_: &mut Facts, replica: &mut Facts| replica.release = ServerRelease::redis("8.2.3");
+        assert_eq!(against(Purpose::Twin, newer), None);
+        let with_the_far_copy = look(newer, |scene, memory| {
+            let elsewhere = &Regions { part_together: true };
+            replica_fault(&Scene { elsewhere, ..*scene }, memory, Purpose::Twin, REPLICA, NOW)
+        });
+        assert!(matches!(with_the_far_copy, Some(Unfit::LeavesBehind { .. })));
+    }
+
+    /// It lacks the last writes, and the replica most keys.
+    #[test]
+    fn a_primary_that_is_back_stays_if_the_replica_would_keep_fewer_keys() {
+        let is_worse = |scene: &Scene<'_>, memory: &Memory| {
+            let builder = PlanBuilder::new(scene, memory, NOW);
+            let replica = builder.facts(REPLICA).unwrap().0;
+            check(&builder, Purpose::Returned { since: NOW }, REPLICA, &replica).is_err()
+        };
+        let has_fewer = |keys| look(|_, replica| replica.keys = keys, is_worse);
+        assert_eq!([10_000, 1_400].map(has_fewer), [false, true]);
+        let would_evict = |keys| {
+            let change = |primary: &mut Facts, replica: &mut Facts| {
+                primary.keys = keys;
+                (replica.memory.used, replica.memory.limit, replica.memory.evicts) = (14 << 20, 7 << 20, true);
+            };
+            look(change, is_worse)
+        };
+        assert_eq!(
+            [9_990, 4_000].map(would_evict),
+            [true, false],
+            "half of the keys are better than fewer"
+        );
+    }
+
+    #[test]
+    fn a_cache_is_always_full() {
+        let memory = |limit| MemorySizes {
+            used: limit + limit / 100,
+            limit,
+            evicts: true,
+            ..MemorySizes::default()
+        };
+        let unfit = |primary: u64, replica: u64| {
+            against(Purpose::Standby, |one, other| {
+                (one.memory, other.memory) = (memory(primary), memory(replica));
+                other.memory.used = one.memory.used;
+            })
+        };
+        assert_eq!(unfit(1 << 30, 1 << 30), None);
+        assert_eq!(unfit(1 << 30, 1_000 << 20), None);
+        assert!(unfit(1 << 30, 800 << 20).is_some());
+    }
+
+    #[test]
+    fn a_replica_may_not_drop_a_single_key_that_the_primary_has_room_for() {
+        let is_unfit = |primary_limit: u64, used: u64| {
+            let unfit = against(Purpose::Standby, |primary, replica| {
+                for (facts, limit) in [(primary, primary_limit), (replica, 1 << 30)] {
+                    (facts.memory.used, facts.memory.limit, facts.memory.evicts) = (used, limit, true);
+                }
+            });
+            matches!(unfit, Some(Unfit::TooLittleMemory(_)))
+        };
+        for primary_limit in [0, 4 << 30] {
+            assert!(is_unfit(primary_limit, (1 << 30) + 1));
+            assert!(!is_unfit(primary_limit, 1 << 30));
+        }
+    }
+
+    #[test]
+    fn all_reasons_are_named_at_once() {
+        let unfit = against(Purpose::Planned, |_, replica| {
+            (replica.keys, replica.release) = (1_400, ServerRelease::redis("8.2.3"));
+        });
+        let text = unfit.unwrap().to_string();
+        assert!(
+            text.contains("has only 1400 of 10000 keys") && text.contains("upgrade 10.0.0.3:6379 first"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,78 @@
+//! The candidates that this node would find if it led. It reports them to the leader, which may reach none itself
+//! (*leadership follows reach*).
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::{Address, Group, Instant};
+
+use crate::planner::candidates::selection::{Purpose, select};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::{Memory, Scene, record_members};
+
+/// Whether the group needs a candidate: then every node reports the replicas that it would promote.
+pub fn lacks_candidate(group: &Group) -> bool {
+    group.outage.is_some() && group.failover.is_none()
+}
+
+/// The replicas that this node would promote. Changes of members that it would record first are counted: a replica that
+/// the leader does not reach may have been restarted since it was recorded.
+pub fn fit_replicas(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
+    let memory = Memory::new(Instant::default());
+    let mut group = scene.group.clone();
+    let changes = record_members::changed_members(&mut PlanBuilder::new(scene, &memory, now));
+    group.members.extend(changes);
+    let scene = Scene {
+        group: &group,
+        ..*scene
+    };
+    let unfit = select(&scene, &memory, Purpose::Outage, now).unfit;
+    let replicas = group.replicas().map(|(address, _)| *address);
+    replicas.filter(|address| !unfit.contains_key(address)).collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Facts, Role, RunId};
+
+    use super::*;
+    use crate::planner::testing::scene;
+
+    const NOW: Instant = Instant(1_000_000);
+
+    fn is_fit(change: impl FnOnce(&mut Facts)) -> bool {
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        group.members.insert(ADDRESSES[2], member("c"));
+        let mut facts = facts("b", Role::Replica);
+        change(&mut facts);
+        let seen = seen_up(facts, NOW);
+        let scene = Scene {
+            group: &group,
+            sightings: &BTreeMap::from([(ADDRESSES[1], seen)]),
+            ..scene()
+        };
+        let fit = fit_replicas(&scene, NOW);
+        assert!(!fit.contains(&ADDRESSES[2]), "this replica was never seen");
+        fit.contains(&ADDRESSES[1])
+    }
+
+    #[test]
+    fn a_replica_that_is_up_may_still_be_unfit() {
+        assert!(is_fit(|_| {}));
+        assert!(!is_fit(|facts| facts.loading = true));
+        assert!(!is_fit(|facts| facts.priority = Some(0)));
+    }
+
+    #[test]
+    fn a_restarted_replica_is_fit_if_it_would_be_recorded_first() {
+        assert!(is_fit(|facts| facts.run_id = RunId::new("restarted")));
+        assert!(!is_fit(|facts| {
+            facts.run_id = RunId::new("restarted");
+            facts.lineage.as_mut().unwrap().replid = "of another stream".into();
+        }));
+    }
+}

@@ -1,0 +1,471 @@
+//! Selection of the replica to promote, with a reason against each replica that cannot be.
+//!
+//! The filters and their order are Redis Sentinel's (7.0), with those of *known identity* and *proven data* added. Each
+//! filter gives its reason as a value, so that "no good replica" can be explained per replica in the log, the event and
+//! the reply.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Age, Facts, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
+
+use crate::planner::candidates::hindrance::{hindrance, too_little_memory};
+use crate::planner::candidates::release::needs_upgrade;
+use crate::planner::candidates::unfit::Unfit;
+use crate::planner::candidates::{home, leading};
+use crate::planner::data::{self, Grade, Replica};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::record_members::in_sync;
+use crate::planner::safety::identity::{claimed_elsewhere, evidence, related};
+use crate::planner::{Memory, Scene, same_process};
+
+/// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
+const SILENCE_MS_MAX: Age = 5_000;
+/// Age limit of INFO while the primary is down: five of Sentinel's ping periods.
+const INFO_AGE_MS_OUTAGE: Age = 5_000;
+/// Age limit of INFO in a healthy group: three of Sentinel's INFO periods.
+const INFO_AGE_MS_PEACE: Age = 30_000;
+/// What a replica catches up with in a moment.
+const SMALL_LAG_BYTES: u64 = 16 << 20;
+
+/// Priority of an instance that never reported one (the default of Redis).
+pub(crate) const PRIORITY_DEFAULT: u32 = 100;
+
+/// What a candidate is wanted for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The primary is down.
+    Outage,
+    /// The same, and an operator wants a failover now: it may leave the region.
+    Forced,
+    /// The primary is up: could the replica take over if it were lost?
+    Standby,
+    /// An operator's failover; the primary is up.
+    Planned,
+    /// An operator's coordinated failover: no write of the primary may be lost.
+    Coordinated,
+    /// The same for the primary of the half that a split parts: only the instances of that half follow it.
+    Twin,
+    /// An operator's failover that accepts old data.
+    OldData,
+    /// The same, to a member that the operator names: any reachable one is accepted.
+    Override,
+    /// The primary is back with less than a replica has. INFO from before that does not count.
+    Returned {
+        /// When that was noticed.
+        since: Instant,
+    },
+}
+
+impl Purpose {
+    /// Whether the replica with most of the history is wanted, whatever speaks for another one.
+    pub(super) fn wants_most(self) -> bool {
+        matches!(self, Self::Returned { .. }) || self.accepts_old_data()
+    }
+
+    pub(crate) fn accepts_old_data(self) -> bool {
+        matches!(self, Self::OldData | Self::Override)
+    }
+
+    /// Whether the primary stays in its region. Elsewhere may be the only copy of lost data.
+    fn stays_home(self) -> bool {
+        matches!(self, Self::Outage | Self::Standby) || self.moves_by_plan()
+    }
+
+    /// Whether the primary is well, and is to move.
+    pub(super) fn moves_by_plan(self) -> bool {
+        self == Self::Planned || self.is_coordinated()
+    }
+
+    /// Whether the primary steps down once the candidate has all of its writes.
+    pub(crate) fn is_coordinated(self) -> bool {
+        matches!(self, Self::Coordinated | Self::Twin)
+    }
+
+    /// Whether the primary is well.
+    pub(crate) fn has_primary(self) -> bool {
+        self == Self::Standby || self.moves_by_plan()
+    }
+}
+
+/// The best replica, and the reasons against others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    /// The candidate and its process.
+    pub chosen: Option<(Address, RunId)>,
+    /// The replicas that can be promoted, the best first.
+    pub fit: Vec<Address>,
+    /// The reason against each replica that cannot be promoted.
+    pub unfit: BTreeMap<Address, Unfit>,
+    /// How many replicas have the data of the group, whatever else speaks against them.
+    pub copies: u64,
+}
+
+impl Selection {
+    /// The instance that a failover waits for, and until when; no end if it waits for an operator.
+    pub fn wait(&self) -> Option<(Address, Option<Timestamp>)> {
+        let mut unfit = self.unfit.values().filter(|_| self.chosen.is_none());
+        unfit.find_map(|why| match why {
+            Unfit::Waiting { on, until, .. } => Some((*on, *until)),
+            _ => None,
+        })
+    }
+
+    /// When the wait ends, for operators.
+    pub fn countdown(&self, now: Timestamp) -> Option<String> {
+        let (on, until) = self.wait()?;
+        Some(match until {
+            Some(until) => {
+                let left_s = until.0.saturating_sub(now.0).div_ceil(1_000);
+                format!("in {left_s} s, unless {on} is back by then (accept-loss-after-milliseconds)")
+            }
+            None => format!("when {on} is back (accept-loss-after-milliseconds is never)"),
+        })
+    }
+
+    /// The reasons as texts. They contain no ages, so that a text changes only with its reason.
+    pub fn reasons(&self) -> BTreeMap<Address, Arc<str>> {
+        self.unfit
+            .iter()
+            .map(|(address, unfit)| (*address, unfit.to_string().into()))
+            .collect()
+    }
+}
+
+/// Order of the fit replicas: the smallest rank is the best.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// Worse data is promoted only if there is no other candidate.
+    grade: Grade,
+    /// A stray master may have other data: the same.
+    stray: bool,
+    /// As the primary it would evict keys that the present one keeps: the same.
+    evicts: bool,
+    /// Offset and keys, if the most data is wanted.
+    most: std::cmp::Reverse<(u64, u64)>,
+    /// An instance on a drained host is promoted only if there is no other candidate.
+    drained: bool,
+    /// It stands in another region than the primary is to be in.
+    abroad: bool,
+    /// As a primary it would refuse writes or drop keys. In a planned failover that decides...
+    hindered_by_plan: bool,
+    /// How many instances could not follow it, because they run an older release. The same holds for that.
+    left_behind_by_plan: usize,
+    priority: u32,
+    /// It does not bring the primary back to the home of its pool. A planned failover waits for the data; others mind it first.
+    stays_away_by_plan: bool,
+    /// Offsets compare within one lineage only.
+    other_lineage: bool,
+    /// The offset, without the differences that do not matter.
+    data: std::cmp::Reverse<u64>,
+    /// ...and otherwise only between replicas with the same data.
+    hindered: bool,
+    /// It refuses writes while too few replicas are in sync. How many it asks for is not known.
+    needs_replicas: bool,
+    left_behind: usize,
+    stays_away: bool,
+    /// It copies the bridge of its region, which the others there follow already.
+    behind_bridge: bool,
+    /// Clients are near the former primary.
+    other_zone: bool,
+    offset: std::cmp::Reverse<u64>,
+    run_id: String,
+}
+
+/// Selects the replica to promote.
+pub fn select(scene: &Scene<'_>, memory: &Memory, purpose: Purpose, now: Instant) -> Selection {
+    let builder = PlanBuilder::new(scene, memory, now);
+    let mut selection = Selection::default();
+    let mut fit: Vec<(Rank, Address, RunId)> = Vec::new();
+    for (address, member) in scene.group.replicas() {
+        selection.copies += u64::from(has_copy(&builder, *address, member));
+        match fitness_by_place(&builder, purpose, *address, member) {
+            Err(unfit) => _ = selection.unfit.insert(*address, explained(scene, *address, unfit)),
+            Ok((facts, grade)) => {
+                let rank = rank(&builder, purpose, (*address, member), &facts, grade);
+                fit.push((rank, *address, facts.run_id.clone()));
+            }
+        }
+    }
+    fit.sort_unstable();
+    selection.fit = fit.iter().map(|(_, address, _)| *address).collect();
+    selection.chosen = fit.into_iter().next().map(|(_, address, run_id)| (address, run_id));
+    selection
+}
+
+/// Whether a replica can be promoted: [`select`] without the order and the reasons.
+pub fn has_candidate(scene: &Scene<'_>, memory: &Memory, purpose: Purpose, now: Instant) -> bool {
+    let builder = PlanBuilder::new(scene, memory, now);
+    let mut replicas = scene.group.replicas();
+    replicas.any(|(address, member)| fitness_by_place(&builder, purpose, *address, member).is_ok())
+}
+
+/// Checks a replica that nobody has named.
+fn fitness_by_place(
+    builder: &PlanBuilder<'_>,
+    purpose: Purpose,
+    address: Address,
+    member: &Member,
+) -> Result<(Arc<Facts>, Grade), Unfit> {
+    let fit = fitness(builder, purpose, address, member);
+    let would_be_fit = matches!(fit, Ok(_) | Err(Unfit::Waiting { .. }));
+    if would_be_fit && purpose.stays_home() && !may_return(builder, purpose, address) {
+        home::check(builder, address)?;
+    }
+    fit
+}
+
+/// Whether a failover may lead back to a replica in the home of its pool. A primary that is silent together with its whole region may
+/// only be cut off, and go on taking writes: so a replica beside it has to be a candidate, too.
+fn may_return(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address) -> bool {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let is_candidate_beside = |(other, member): (&Address, &Member)| {
+        elsewhere.region(*other) == elsewhere.region(group.primary) && fitness(builder, purpose, *other, member).is_ok()
+    };
+    home::leads_back(builder, address) && (purpose.moves_by_plan() || group.replicas().any(is_candidate_beside))
+}
+
+/// What speaks against a replica that is named, in whatever region it stands.
+pub fn replica_fault(
+    scene: &Scene<'_>,
+    memory: &Memory,
+    purpose: Purpose,
+    address: Address,
+    now: Instant,
+) -> Option<Unfit> {
+    let fault = judge(scene, memory, purpose, address, now).err()?;
+    Some(explained(scene, address, fault))
+}
+
+/// A replica without a copy may need its upgrade for one.
+fn explained(scene: &Scene<'_>, address: Address, unfit: Unfit) -> Unfit {
+    // One that cannot load a copy loses its data, and asks for the next copy at once.
+    let is_without_copy = matches!(
+        unfit,
+        Unfit::NeverInSync
+            | Unfit::NothingReceived
+            | Unfit::NotConnected
+            | Unfit::Resyncing
+            | Unfit::Loading
+            | Unfit::Empty
+            | Unfit::MissingKeys(_)
+    );
+    let too_old = needs_upgrade(scene.group, scene.sightings, address).filter(|_| is_without_copy);
+    too_old.map_or(unfit, |why| Unfit::TooOld(why.into()))
+}
+
+/// Checks one replica: its run id, or why it cannot be promoted.
+pub(crate) fn judge(
+    scene: &Scene<'_>,
+    memory: &Memory,
+    purpose: Purpose,
+    address: Address,
+    now: Instant,
+) -> Result<RunId, Unfit> {
+    let member = scene.group.members.get(&address).ok_or(Unfit::Unseen)?;
+    let (facts, _) = fitness(&PlanBuilder::new(scene, memory, now), purpose, address, member)?;
+    Ok(facts.run_id.clone())
+}
+
+/// The priority of a replica. A master does not report one: then the last reported one holds.
+fn priority(member: &Member, facts: &Facts) -> u32 {
+    facts.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
+}
+
+fn rank(
+    builder: &PlanBuilder<'_>,
+    purpose: Purpose,
+    (address, member): (Address, &Member),
+    facts: &Facts,
+    grade: Grade,
+) -> Rank {
+    let scene = builder.scene;
+    let lineage = scene.group.primary_lineage();
+    let offset = if defects::is_on(Mutation::OffsetIgnored) {
+        0
+    } else {
+        facts.data_offset()
+    };
+    // A coordinated failover waits until the candidate has everything: offsets that were read at different moments differ.
+    let data = match purpose {
+        Purpose::Coordinated | Purpose::Twin => offset / SMALL_LAG_BYTES,
+        _ => offset,
+    };
+    let left_behind = left_behind(builder, facts);
+    let primary = builder.facts(builder.group.primary);
+    let primary = primary.as_ref().map(|(facts, _)| &**facts);
+    // A restarted primary goes on record only after its replicas.
+    let continued = primary.and_then(|primary| primary.lineage.as_ref());
+    let its = facts.lineage.as_ref();
+    let is_ours = related(lineage, its) || related(lineage, continued) && related(continued, its);
+    let is_hindered = hindrance(facts, primary).is_some();
+    let is_planned = purpose.has_primary();
+    let stays_away = !home::leads_back(builder, address);
+    let most = if purpose.wants_most() || grade > Grade::Incomplete {
+        (offset, facts.keys)
+    } else {
+        (0, 0)
+    };
+    Rank {
+        grade,
+        // An instance that is restarted without its configuration is a master, whatever it has. One that others promoted has most.
+        stray: facts.role == Role::Primary && !purpose.accepts_old_data() && !member.promoted,
+        evicts: !purpose.wants_most() && too_little_memory(facts, primary).is_some(),
+        most: std::cmp::Reverse(most),
+        drained: scene.elsewhere.is_drained(address),
+        abroad: (!purpose.stays_home() || home::taken_over_by(builder).is_some()) && home::is_abroad(builder, address),
+        hindered_by_plan: is_planned && is_hindered,
+        left_behind_by_plan: if is_planned { left_behind } else { 0 },
+        priority: priority(member, facts),
+        stays_away_by_plan: purpose.moves_by_plan() && stays_away,
+        other_lineage: lineage.is_some() && !is_ours,
+        data: std::cmp::Reverse(data),
+        hindered: is_hindered,
+        needs_replicas: facts.needs_replicas,
+        left_behind,
+        stays_away,
+        behind_bridge: scene.group.followed_bridge(facts).is_some(),
+        other_zone: !scene.elsewhere.share_zone(address, scene.group.primary),
+        offset: std::cmp::Reverse(offset),
+        run_id: facts.run_id.as_str().to_ascii_lowercase(),
+    }
+}
+
+/// How many instances of the group cannot follow one with this release. During a rolling upgrade the newest release gets
+/// the primary last: older ones that have to copy its data lose their own.
+fn left_behind(builder: &PlanBuilder<'_>, candidate: &Facts) -> usize {
+    let facts = builder
+        .group
+        .members
+        .keys()
+        .filter_map(|address| builder.facts(*address));
+    facts
+        .filter(|(other, _)| !other.release.can_follow(&candidate.release))
+        .count()
+}
+
+fn fitness(
+    builder: &PlanBuilder<'_>,
+    purpose: Purpose,
+    address: Address,
+    member: &Member,
+) -> Result<(Arc<Facts>, Grade), Unfit> {
+    if purpose == Purpose::Override {
+        return reachable_member(builder, address).map(|facts| (facts, Grade::Unproven));
+    }
+    if let Some(why) = &member.quarantine {
+        return Err(Unfit::Quarantined(why.clone()));
+    }
+    let (facts, facts_at) = check_replies(builder, address)?;
+    check_age(builder, purpose, facts_at)?;
+    if priority(member, &facts) == 0 && !defects::is_on(Mutation::PriorityZeroChosen) {
+        return Err(Unfit::PriorityZero);
+    }
+    if facts.is_detached() {
+        return Err(Unfit::Detached);
+    }
+    if facts.loading {
+        return Err(Unfit::Loading);
+    }
+    if purpose.has_primary() && same_process::is_primary_itself(builder.group, &facts.run_id) {
+        return Err(Unfit::IsPrimary);
+    }
+    if purpose.is_coordinated() && facts.role == Role::Primary {
+        return Err(Unfit::Master);
+    }
+    if member.run_id.as_ref() != Some(&facts.run_id) {
+        return Err(Unfit::Restarted);
+    }
+    // The present INFO may show evidence that is not recorded yet.
+    if let Some(why) = evidence(builder.group, builder.scene.elsewhere, address, member, &facts) {
+        return Err(Unfit::Quarantined(why));
+    }
+    if let Some(failed) = builder.left_out_candidate(address, &facts.run_id) {
+        return Err(Unfit::Failed(failed.why.clone()));
+    }
+    let replica = Replica {
+        address,
+        member,
+        facts: &facts,
+    };
+    let grade = data::judge(builder, purpose, replica);
+    // A planned failover names all reasons at once.
+    if matches!(grade, Ok(_) | Err(Unfit::MissingKeys(_))) {
+        leading::check(builder, purpose, address, &facts)?;
+    }
+    Ok((facts.clone(), grade?))
+}
+
+/// Checks only that a member can be ordered, and is this group's to order.
+fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<Facts>, Unfit> {
+    let (facts, facts_at) = check_replies(builder, address)?;
+    check_age(builder, Purpose::Override, facts_at)?;
+    if let Some(why) = claimed_elsewhere(builder.group, builder.scene.elsewhere, address, &facts) {
+        return Err(Unfit::Quarantined(why));
+    }
+    if address != builder.group.primary && same_process::is_primary_itself(builder.group, &facts.run_id) {
+        return Err(Unfit::IsPrimary);
+    }
+    if facts.loading { Err(Unfit::Loading) } else { Ok(facts) }
+}
+
+/// Whether a replica has a copy of the group's data that is as good as that of a candidate.
+fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+    let Ok((facts, _)) = check_replies(builder, address) else {
+        return false;
+    };
+    let is_known = member.run_id.as_ref() == Some(&facts.run_id) || in_sync(builder.group, &facts);
+    let is_ours = || evidence(builder.group, builder.scene.elsewhere, address, member, &facts).is_none();
+    let is_another = !same_process::is_primary_itself(builder.group, &facts.run_id);
+    let is_there = member.quarantine.is_none() && !facts.is_detached() && !facts.loading && is_another;
+    let facts = &facts;
+    let replica = Replica { address, member, facts };
+    is_there && is_known && is_ours() && data::judge(builder, Purpose::Planned, replica).is_ok()
+}
+
+/// Checks that the replica is Up and replied to this node recently.
+fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Facts>, Instant), Unfit> {
+    let sighting = builder.sighting(address).ok_or(Unfit::Unseen)?;
+    match sighting.verdict {
+        Verdict::Unknown => return Err(Unfit::Unseen),
+        Verdict::Down { .. } if sighting.locked => return Err(Unfit::Locked),
+        Verdict::Down { .. } => return Err(Unfit::Down),
+        Verdict::Up => {}
+    }
+    // An acceptable reply since then means that the replica was restarted.
+    let refused_at = builder.memory.link_refused_at(address);
+    if refused_at.is_some_and(|at| sighting.ok_reply_at <= at) {
+        return Err(Unfit::Disconnected);
+    }
+    let (facts, facts_at) = builder.facts(address).ok_or(Unfit::NoInfo)?;
+    let replied_at = sighting.ok_reply_at.max(facts_at);
+    if builder.now.since(replied_at) > SILENCE_MS_MAX {
+        return Err(Unfit::Silent);
+    }
+    let linked = sighting.link == LinkState::Connected || builder.memory.link_is_open(address);
+    if linked {
+        Ok((facts, facts_at))
+    } else {
+        Err(Unfit::Disconnected)
+    }
+}
+
+fn check_age(builder: &PlanBuilder<'_>, purpose: Purpose, facts_at: Instant) -> Result<(), Unfit> {
+    let age = builder.now.since(facts_at);
+    let good = match purpose {
+        Purpose::Outage | Purpose::Forced => age <= INFO_AGE_MS_OUTAGE,
+        Purpose::Standby
+        | Purpose::Planned
+        | Purpose::Coordinated
+        | Purpose::Twin
+        | Purpose::OldData
+        | Purpose::Override => age <= INFO_AGE_MS_PEACE,
+        Purpose::Returned { since } => facts_at >= since,
+    };
+    if good { Ok(()) } else { Err(Unfit::InfoTooOld) }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

@@ -1,0 +1,181 @@
+//! *Proven data*: what a member's data is worth, and what each kind of failover accepts.
+//!
+//! | [`Grade`] | primary is up | primary is down | operator accepts old data |
+//! |---|---|---|---|
+//! | `Current` | yes | yes | yes |
+//! | `Recent`, `Incomplete` | no | yes | yes |
+//! | `Uncertain` | no | after the [wait](waiting) | yes |
+//! | `Empty` | no | after the wait, unless the keys still exist somewhere | yes |
+//! | `Stale`, `Unproven` | no | no | yes |
+//!
+//! Run ids, replication ids, offsets and eviction counters are evidence. Every guess and every threshold is in [`estimate`].
+
+pub(super) mod estimate;
+pub(super) mod freshness;
+pub(super) mod marks;
+pub(super) mod missing_keys;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+pub(super) mod waiting;
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Facts, KeyCount, Lineage, Member, Role, Sighting};
+
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{copied_other_data, related, same_replid};
+use crate::planner::safety::returned_primary;
+use crate::planner::{Purpose, Unfit};
+
+/// A member with its newest INFO.
+#[derive(Clone, Copy)]
+pub(super) struct Replica<'a> {
+    pub(super) address: Address,
+    pub(super) member: &'a Member,
+    pub(super) facts: &'a Facts,
+}
+
+/// How good the data of a member is, the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Grade {
+    /// In sync, or was until shortly before the primary was lost.
+    Current,
+    /// The same, but it has restarted or begun a full sync since.
+    Recent,
+    /// It has evicted or lost some of the keys.
+    Incomplete,
+    /// Restarted with data that is not known to be recent.
+    Uncertain,
+    /// Known to lack a long stretch of writes.
+    Stale,
+    /// Without keys, or without most of them.
+    Empty,
+    /// Keys that are not known to be the group's.
+    Unproven,
+}
+
+/// Grades the data of a member, or returns why this kind of failover does not accept it.
+pub(super) fn judge(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Result<Grade, Unfit> {
+    if let Purpose::Returned { .. } = purpose {
+        returned_primary::check(builder, replica)?;
+        let missing = missing_keys::missing(builder, replica.address, replica.facts);
+        return Ok(missing.map_or(Grade::Current, |_| Grade::Incomplete));
+    }
+    let Some((grade, why)) = objection(builder, purpose, replica) else {
+        return Ok(Grade::Current);
+    };
+    match grade {
+        _ if purpose.accepts_old_data() => Ok(grade),
+        _ if purpose.has_primary() => Err(why),
+        Grade::Current | Grade::Recent | Grade::Incomplete => Ok(grade),
+        Grade::Uncertain | Grade::Empty => waiting::check(builder, replica, grade, why).map(|()| grade),
+        Grade::Stale | Grade::Unproven => Err(why),
+    }
+}
+
+/// The worst objection to the data of a member.
+fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
+    let missing = missing_keys::missing(builder, replica.address, replica.facts).map(|missing| {
+        let is_most = estimate::is_far_fewer(missing.has, missing.of);
+        let grade = if is_most { Grade::Empty } else { Grade::Incomplete };
+        (grade, Unfit::MissingKeys(missing))
+    });
+    let copy = match check_copy(builder, replica) {
+        Ok(()) => None,
+        Err(Unfit::Empty) => {
+            let why = freshness::objection(builder, purpose, replica).or(missing);
+            return Some((Grade::Empty, why.map_or(Unfit::Empty, |(_, why)| why)));
+        }
+        Err(why) if replica.facts.keys == 0 || has_former_history(builder, replica) => {
+            return Some((Grade::Empty, why));
+        }
+        // It keeps its data until the copy has arrived, which takes a primary.
+        Err(Unfit::Resyncing) if !builder.takes_orders(builder.group.primary) && is_ours(builder, replica) => {
+            Some((Grade::Recent, Unfit::Resyncing))
+        }
+        Err(why) => return Some((Grade::Unproven, why)),
+    };
+    let age = freshness::objection(builder, purpose, replica);
+    // Of equally bad ones the last is reported. Stale data stays stale, however few keys it has.
+    let badness = |(grade, _): &(Grade, Unfit)| (*grade == Grade::Stale, *grade);
+    [missing, age, copy].into_iter().flatten().max_by_key(badness)
+}
+
+/// Checks that the member has a whole copy of the group's data, of whatever age.
+fn check_copy(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Result<(), Unfit> {
+    let Replica { member, facts, .. } = replica;
+    if facts.sync_in_progress {
+        return Err(Unfit::Resyncing);
+    }
+    if !is_ours(builder, replica) {
+        return Err(Unfit::NeverInSync);
+    }
+    if freshness::followed_to_the_end(builder, facts) || has_all_written(builder, facts) {
+        return Ok(());
+    }
+    if facts.offset() <= Facts::NO_OFFSET && !has_recorded_copy(member, facts) {
+        return Err(Unfit::NothingReceived);
+    }
+    let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
+    // Without INFO of the primary: this process had keys of its stream, so the stream has deleted them. Dragonfly does not show that it
+    // followed to the end, and may be on record as empty by now.
+    let had_keys = member.old.is_none() && (member.non_empty || facts.primary_link_down_ms.is_none());
+    let is_same_stream = same_replid(facts.lineage.as_ref(), builder.group.primary_lineage());
+    let was_flushed = builder.facts(builder.group.primary).is_none() && had_keys && is_same_stream;
+    if facts.keys == 0 && group_has_keys && !was_flushed {
+        return Err(Unfit::Empty);
+    }
+    Ok(())
+}
+
+fn is_ours(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
+    member.synced && !copied_other_data(builder.group, Some(member), facts)
+}
+
+/// Whether an instance that persists nothing has loaded the file of a full sync from before the last switches.
+fn has_former_history(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
+    let mut ids = replica.facts.lineage.iter().flat_map(Lineage::ids);
+    waiting::is_ephemeral(builder, replica.address) && ids.any(|id| builder.group.histories.contains(id))
+}
+
+/// How many keys the members had lately in one replication stream.
+pub(super) fn key_counts(sightings: &BTreeMap<Address, Sighting>, stream: Option<&Lineage>) -> Vec<KeyCount> {
+    let counts = sightings
+        .values()
+        .filter_map(|seen| Some(seen.written.key_counts(&stream?.replid)));
+    counts.flatten().copied().collect()
+}
+
+/// The same in the stream of the recorded primary.
+pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
+    key_counts(builder.scene.sightings, builder.group.primary_lineage())
+}
+
+/// Whether the replica has all that the primary was last seen to have, even if that is nothing.
+fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+    let group = builder.group;
+    let primary = builder
+        .facts(group.primary)
+        .filter(|_| builder.memory.emptied_at().is_none());
+    primary.is_some_and(|(primary, _)| {
+        let is_same_stream = match facts.lineage {
+            Some(_) => related(primary.lineage.as_ref(), facts.lineage.as_ref()),
+            // Redis before 4 has no replication ids.
+            None => facts.primary == Some(group.primary),
+        };
+        // Without keys it must be past the offset at which the primary had some.
+        let has_all = match facts.keys == 0 && primary.keys > 0 {
+            true => facts.offset() > primary.primary_offset.max(Facts::NO_OFFSET),
+            false => facts.offset() >= primary.primary_offset,
+        };
+        has_all && is_same_stream && primary.role == Role::Primary
+    })
+}
+
+/// Whether the replica still has its recorded data, but no offset: it loaded its append-only file, or lost its primary
+/// before the first byte of a new copy, for which Redis before 7.0 resets the offset.
+fn has_recorded_copy(member: &Member, facts: &Facts) -> bool {
+    let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
+    facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)
+}

@@ -1,0 +1,181 @@
+//! The thresholds by which data is judged, and every guess from key counts and uptimes.
+//!
+//! Guesses are for when Redis shows no ancestry: after loading an append-only file, and before Redis 7. They rank candidates, warn,
+//! and protect data from being overwritten.
+
+use cfgserver_model::{Age, Facts, GroupConfig, KeyCount, Loaded};
+
+use crate::planner::data::missing_keys::KEY_BYTES;
+
+/// Data is stale if it lacks the writes of this many times down-after (Sentinel's rule)...
+const STALE_DOWN_AFTERS: u64 = 10;
+/// ...but a busy replica may lag by this much, whatever down-after is.
+const LAG_MS: Age = 20_000;
+/// A shorter gap is no absence: a broken link is back within a second or two.
+pub(crate) const MOMENT_MS: Age = 5_000;
+/// An older snapshot is not promoted automatically. Clients of a replaced primary have found the new one by then, and an order
+/// that was delayed has taken effect.
+pub(crate) const LONG_AGO_MS: Age = 600_000;
+/// Instances that lose power together are judged down, or start, within this time.
+pub(crate) const TOGETHER_MS: Age = 30_000;
+/// Until this uptime, more changes than keys mean that a process may have started without any.
+const JUST_STARTED_S: u64 = 10;
+/// Fewer than one in this many keys are far fewer.
+const FAR_FEWER: u64 = 2;
+/// One in this many keys may differ for ordinary reasons, such as expired keys that a primary has not removed yet
+/// (`active-expire-effort`).
+pub(crate) const ORDINARY_PART: u64 = 4;
+/// One in this many keys is not worth a warning.
+const NEGLIGIBLE_PART: u64 = 100;
+/// Smaller key counts cannot be compared by their ratio: a queue that was seen empty may have a few jobs a moment later.
+pub(crate) const FEW_KEYS: u64 = 10;
+
+/// For how long the link of a replica may have been down before its primary was.
+pub(super) fn cut_off_limit_ms(config: &GroupConfig) -> Age {
+    config.silence_ms().saturating_mul(STALE_DOWN_AFTERS)
+}
+
+/// The replication lag beyond which data is stale.
+pub(crate) fn lag_limit_ms(config: &GroupConfig) -> Age {
+    cut_off_limit_ms(config).max(LAG_MS)
+}
+
+/// Whether a process may have started without keys, by a version that does not show what it loaded.
+pub(crate) fn may_have_started_empty(facts: &Facts) -> bool {
+    facts.loaded == Loaded::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
+}
+
+/// Whether a process has just started empty, and has no more keys than a health check or a load balancer brings.
+pub(crate) fn has_first_keys(facts: &Facts) -> bool {
+    loaded_keys(facts) == 0 && facts.uptime_s <= JUST_STARTED_S && facts.keys < FEW_KEYS
+}
+
+/// How many keys a process has loaded, as far as its version shows that. Clients have written the others.
+pub(crate) fn loaded_keys(facts: &Facts) -> u64 {
+    match facts.loaded {
+        _ if facts.loaded_nothing() => 0,
+        Loaded::Snapshot(keys) | Loaded::AtLeast(keys) => keys,
+        Loaded::Unknown => facts.keys,
+    }
+}
+
+pub(crate) fn is_far_fewer(keys: u64, than: u64) -> bool {
+    keys < than / FAR_FEWER
+}
+
+/// Whether two offsets are too close for unrelated streams.
+pub(crate) fn is_near(offset: u64, to: u64) -> bool {
+    offset.abs_diff(to) <= to / NEGLIGIBLE_PART + FEW_KEYS * KEY_BYTES
+}
+
+/// How many keys a replica may lack at the offset of its primary.
+pub(super) fn tolerated_gap(primary: KeyCount) -> u64 {
+    primary.volatile_keys / ORDINARY_PART + primary.keys / NEGLIGIBLE_PART
+}
+
+/// Whether a restarted instance has lost keys that another one still has, by more than the group's key count has swung `lately`. Keys that
+/// expire count only if the instance may have started empty: a replica keeps them until its primary deletes them.
+pub(crate) fn has_lost_keys(restarted: &Facts, other: &Facts, lately: &[KeyCount], may_be_new: bool) -> bool {
+    let expected = fewest_lasting(lately).map_or(lasting(other), |fewest| fewest.min(lasting(other)));
+    let lacks_lasting = expected > FEW_KEYS && lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
+    lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
+}
+
+/// Whether a file without a history may hold the data of a group that had these key counts lately.
+pub(crate) fn resembles(facts: &Facts, lately: &[KeyCount]) -> bool {
+    let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
+    !is_too_small && !is_far_more(facts.keys, lately)
+}
+
+/// Whether these are far more keys than a group can have had lately. A count that swings may have peaked between two samples, by
+/// as many keys as the replication stream had room for.
+pub(crate) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
+    let Some(((_, most), (first, last))) = range(lately, |count| count.keys).zip(range(lately, |count| count.offset))
+    else {
+        return false;
+    };
+    let unseen = if may_swing(lately) {
+        (last - first) / KEY_BYTES
+    } else {
+        0
+    };
+    is_far_fewer(most.max(FEW_KEYS).saturating_add(unseen), keys)
+}
+
+/// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes between two counts.
+pub(crate) fn is_too_large_for_former_primary(facts: &Facts, lately: &[KeyCount], unseen: u64) -> bool {
+    let keys = loaded_keys(facts).saturating_sub(unseen / KEY_BYTES);
+    // Producers may have filled its queue since, which an append-only file does not show.
+    let may_be_filled = facts.loaded == Loaded::Unknown && may_swing(lately);
+    is_far_more(if may_be_filled { keys / NEGLIGIBLE_PART } else { keys }, lately)
+}
+
+/// Whether these may be the key counts of a queue.
+fn may_swing(lately: &[KeyCount]) -> bool {
+    range(lately, |count| count.keys).is_none_or(|(fewest, most)| most <= FEW_KEYS || is_far_fewer(fewest, most))
+}
+
+fn range(counts: &[KeyCount], of: fn(&KeyCount) -> u64) -> Option<(u64, u64)> {
+    counts.iter().map(of).min().zip(counts.iter().map(of).max())
+}
+
+fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
+    counts
+        .iter()
+        .map(|count| count.keys.saturating_sub(count.volatile_keys))
+        .min()
+}
+
+/// Keys that do not expire.
+pub(crate) fn lasting(facts: &Facts) -> u64 {
+    facts.keys.saturating_sub(facts.volatile_keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::Role;
+    use cfgserver_model::testing::facts;
+
+    use super::*;
+
+    fn with_keys(keys: u64) -> Facts {
+        Facts {
+            keys,
+            ..facts("a", Role::Primary)
+        }
+    }
+
+    /// Key counts, 6,000 bytes of the stream apart.
+    fn counts(keys: [u64; 3]) -> Vec<KeyCount> {
+        let count = |(place, keys): (u64, u64)| KeyCount {
+            offset: place * 6_000,
+            ..KeyCount::shown(&with_keys(keys))
+        };
+        (1..).zip(keys).map(count).collect()
+    }
+
+    #[test]
+    fn a_queue_may_have_peaked_between_two_samples_and_a_steady_data_set_has_not() {
+        assert!(is_far_more(500, &counts([100, 100, 100])));
+        assert!(!is_far_more(500, &counts([100, 0, 20])));
+        assert!(!is_far_more(500, &counts([0, 0, 0])));
+        assert!(is_far_more(5_000, &counts([0, 0, 0])));
+    }
+
+    #[test]
+    fn a_former_primary_may_have_a_full_queue_or_writes_from_after_the_last_count() {
+        let is_too_large =
+            |keys, lately, unseen| is_too_large_for_former_primary(&with_keys(keys), &counts(lately), unseen);
+        assert!(is_too_large(500, [100, 100, 100], 0));
+        assert!(!is_too_large(500, [100, 100, 100], 6_000));
+        assert!(!is_too_large(50_000, [100, 0, 20], 0));
+        assert!(is_too_large(500_000, [100, 0, 20], 0));
+    }
+
+    #[test]
+    fn a_drained_queue_has_lost_no_keys() {
+        let has_lost = |lately| has_lost_keys(&with_keys(0), &with_keys(400), &counts(lately), false);
+        assert!(has_lost([400, 400, 400]));
+        assert!(!has_lost([400, 0, 400]));
+    }
+}

@@ -1,0 +1,226 @@
+//! How old the data of a member is. An instance that was stopped, detached or cut off is as old as its absence, and one that
+//! loaded a snapshot is as old as that.
+
+use cfgserver_model::{Age, Aof, Facts, Group, Instant, OldCopy, Position, Role, Verdict};
+use cfgserver_state::OLD_COPIES_LEVEL;
+
+use crate::planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS};
+use crate::planner::data::marks::absent_since;
+use crate::planner::data::missing_keys::is_only_pings;
+use crate::planner::data::{Grade, Replica, recent_key_counts, waiting};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::{Purpose, Unfit};
+
+/// Redis reports in whole seconds since when a link is down.
+const LINK_ROUNDING_MS: Age = 2_000;
+
+/// The objection to the age of a member's data.
+pub(super) fn objection(builder: &PlanBuilder<'_>, purpose: Purpose, replica: Replica<'_>) -> Option<(Grade, Unfit)> {
+    let Replica { address, member, facts } = replica;
+    let stale = Some((Grade::Stale, Unfit::CutOffTooLong));
+    let is_linked = facts.role == Role::Replica && facts.primary_link_up;
+    let is_restarted = !is_linked && is_restarted(builder, replica);
+    if is_restarted && !purpose.has_primary() {
+        return match grade_of_restarted(builder, replica) {
+            Grade::Stale => stale,
+            grade => Some((grade, Unfit::OldCopy)),
+        };
+    }
+    if facts.role == Role::Replica && lags_too_far(builder, replica) {
+        return stale;
+    }
+    if is_linked {
+        return None;
+    }
+    if purpose.is_coordinated() {
+        return Some((Grade::Recent, Unfit::NotConnected));
+    }
+    if is_restarted {
+        return Some((Grade::Uncertain, Unfit::OldCopy));
+    }
+    if purpose.has_primary() && absent_since(builder, address, facts).is_some() {
+        return Some(match facts.role {
+            Role::Primary => (Grade::Recent, Unfit::Astray),
+            Role::Replica => (Grade::Recent, Unfit::NotConnected),
+        });
+    }
+    let link_ms = facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica);
+    // INFO can be newer than the record: it may have been in sync since.
+    let marked_ms = match member.old.filter(|_| !is_complete(builder.group, facts)) {
+        Some(OldCopy::Since(since)) => Some(builder.scene.times.log.0.saturating_sub(since.0)),
+        _ => None,
+    };
+    stale.filter(|_| link_ms.max(marked_ms).is_some_and(|ms| is_too_long_ago(builder, ms)))
+}
+
+/// Whether the process has its data from a file, and has not been in sync since.
+fn is_restarted(builder: &PlanBuilder<'_>, Replica { member, facts, .. }: Replica<'_>) -> bool {
+    let never_connected =
+        facts.role == Role::Replica && facts.primary_link_down_ms.is_none() && facts.run_id.is_drawn();
+    let is_unmarked = never_connected && !builder.scene.elsewhere.has_level(OLD_COPIES_LEVEL);
+    let is_marked = member.old == Some(OldCopy::Restarted) || member.was_restarted(facts);
+    is_unmarked || is_marked && !is_complete(builder.group, facts)
+}
+
+/// Sentinel's rule: a replica may be out of sync for as long as the primary is down, plus ten times down-after.
+fn is_too_long_ago(builder: &PlanBuilder<'_>, ms: Age) -> bool {
+    ms > primary_down_ms(builder).saturating_add(estimate::cut_off_limit_ms(&builder.group.config))
+}
+
+fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade {
+    let (group, seen) = (builder.group, builder.sighting(replica.address));
+    // A primary that answers can be reinstated, with everything.
+    let recent = match builder.takes_orders(group.primary) {
+        true => Grade::Uncertain,
+        false => Grade::Recent,
+    };
+    if has_recent_offset(builder, replica.facts) {
+        return recent;
+    }
+    let in_sync_at = seen.and_then(|seen| seen.in_sync_at);
+    let synced_ms = in_sync_at.map(|at| builder.now.since(at));
+    let watched_ms = seen.map_or(0, |seen| builder.now.since(seen.watched_since));
+    let replaced = group.switches_from(replica.address).next_back();
+    let replaced_ms = replaced.map_or(Age::MAX, |switch| builder.scene.times.log.0.saturating_sub(switch.at.0));
+    // The file of an instance that persists nothing is as old as its last full sync. The wait decides whether better data exists.
+    let is_old_file = !waiting::is_ephemeral(builder, replica.address)
+        && lag_ms(builder, replica) > LONG_AGO_MS.max(estimate::lag_limit_ms(&group.config));
+    if is_old_file || is_too_long_ago(builder, synced_ms.unwrap_or(watched_ms).min(replaced_ms)) {
+        return Grade::Stale;
+    }
+    let has_every_write = replica.facts.aof == Aof::InUse && synced_ms.is_some_and(|ms| ms < replaced_ms);
+    let (primary, lately) = (builder.facts(group.primary), recent_key_counts(builder));
+    let is_short = primary.is_some_and(|(primary, _)| estimate::has_lost_keys(replica.facts, &primary, &lately, false));
+    if has_every_write && !is_short {
+        recent
+    } else {
+        Grade::Uncertain
+    }
+}
+
+/// The ends of the data in the streams that a primary may have had: its own, and the one that it branched off.
+fn positions(facts: &Facts) -> impl Iterator<Item = Position> {
+    let fork = facts.fork_position().map(|fork| Position {
+        offset: fork.offset.min(facts.data_offset()),
+        ..fork
+    });
+    facts.position().into_iter().chain(fork)
+}
+
+/// Whether the data has what the primary had written a moment before its last reply.
+fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+    let Some(primary) = builder.sighting(builder.group.primary) else {
+        return false;
+    };
+    positions(facts).any(|Position { replid, offset }| {
+        let written = |at: Instant| primary.written.until(&replid, at);
+        let is_idle = |written: u64| {
+            let since = primary.written.beyond(&replid, offset).unwrap_or(primary.ok_reply_at);
+            is_only_pings(written.saturating_sub(offset), primary.ok_reply_at.since(since))
+        };
+        let shortly_before = written(primary.ok_reply_at.minus(MOMENT_MS));
+        shortly_before.is_some_and(|written| written <= offset) || written(builder.now).is_some_and(is_idle)
+    })
+}
+
+/// For at least how long the primary wrote without this member getting it. That also shows a replica that stood still, or whose
+/// packets were dropped, though its link is up.
+fn lag_ms(builder: &PlanBuilder<'_>, Replica { address, facts, .. }: Replica<'_>) -> Age {
+    let group = builder.group;
+    let Some(primary) = builder.sighting(group.primary) else {
+        return 0;
+    };
+    let read_at = builder.facts(address).map_or(builder.now, |(_, at)| at);
+    // Offsets continue over switches: a snapshot from an earlier timeline lacks what came later in the present one.
+    let is_earlier = |at: &Position| group.histories.contains(&at.replid);
+    let earlier = positions(facts).find(is_earlier).zip(group.primary_lineage());
+    let continued = earlier.map(|(at, present)| Position {
+        replid: present.replid.clone(),
+        ..at
+    });
+    let lag = positions(facts)
+        .chain(continued)
+        .find_map(|Position { replid, offset }| {
+            let since = primary.written.beyond(&replid, offset)?;
+            let until = primary.written.ended_at(&replid).unwrap_or(primary.ok_reply_at);
+            Some(until.min(read_at).since(since))
+        });
+    lag.unwrap_or_default()
+}
+
+/// Whether a member is known to lack writes from long before the primary's last one.
+pub(crate) fn lags_too_far(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
+    lag_ms(builder, replica) > estimate::lag_limit_ms(&builder.group.config)
+}
+
+/// Whether a member that persists nothing has loaded the file of its last full sync, which the group has left behind.
+pub(crate) fn is_leftover(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bool {
+    is_restarted(builder, replica)
+        && waiting::is_ephemeral(builder, replica.address)
+        && lag_ms(builder, replica) > MOMENT_MS
+        && !has_recent_offset(builder, replica.facts)
+}
+
+/// Whether this process has had a complete copy of the present timeline of the group, and still knows its place in it.
+/// Then its data is what the primary had at that offset, also if that was nothing.
+pub(crate) fn is_complete(group: &Group, facts: &Facts) -> bool {
+    let ours = group.primary_lineage().filter(|_| !facts.sync_in_progress);
+    ours.is_some_and(|ours| is_complete_copy(&ours.replid, facts))
+}
+
+/// The same for any timeline, also while the next copy is on its way.
+pub(crate) fn is_complete_copy(replid: &str, facts: &Facts) -> bool {
+    let was_connected = facts.primary_link_up || facts.primary_link_down_ms.is_some();
+    let has_place = facts.replica_offset != Facts::NO_OFFSET && !facts.loading;
+    let is_its = facts.lineage.as_ref().is_some_and(|its| *its.replid == *replid);
+    facts.role == Role::Replica && was_connected && has_place && is_its
+}
+
+/// Whether the replica has a complete copy of the group's history, and was connected until the primary was lost. If it
+/// has received nothing, or has no keys yet, it lacks the last writes, like any other replica: Redis sends the first ones up
+/// to a second after it reports a new replica as online.
+pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+    // A primary that is back as a replica may have everything itself.
+    let primary = builder.facts(builder.group.primary);
+    if primary.is_some_and(|(primary, _)| primary.role == Role::Replica) {
+        return false;
+    }
+    let lost_ms = primary_down_ms(builder) + builder.group.config.silence_ms() + LINK_ROUNDING_MS;
+    let until_the_end = facts.primary_link_up || facts.primary_link_down_ms.is_some_and(|ms| ms <= lost_ms);
+    until_the_end && is_complete(builder.group, facts)
+}
+
+/// For how long the primary has been down. A node that never got a reply does not know when it died (all nodes may have
+/// been away): the primary was alive when the last replica lost its link.
+pub(super) fn primary_down_ms(builder: &PlanBuilder<'_>) -> Age {
+    let Some(sighting) = builder.sighting(builder.group.primary) else {
+        return 0;
+    };
+    let seen_ms = match sighting.verdict {
+        Verdict::Down { since } => {
+            // A node that stood still judges late, and must not take the replicas for older than that.
+            let silence_ms = builder.group.config.silence_ms();
+            builder.now.since(since.min(sighting.ok_reply_at.plus(silence_ms)))
+        }
+        _ => 0,
+    };
+    // A primary that is judged down for loading too long has served nothing since its start.
+    let loading = builder.facts(builder.group.primary).filter(|(facts, _)| facts.loading);
+    let seen_ms = loading.map_or(seen_ms, |(facts, at)| {
+        seen_ms.max(facts.uptime_s * 1_000 + builder.now.since(at))
+    });
+    // A primary that came back as a replica replies, but does not serve: its replicas report since when.
+    let demoted = builder
+        .facts(builder.group.primary)
+        .is_some_and(|(facts, _)| facts.role == Role::Replica);
+    let ever_replied = sighting.ok_reply_at > sighting.watched_since;
+    if !demoted && (ever_replied || !sighting.verdict.is_down()) {
+        return seen_ms;
+    }
+    let lost_ms = builder.group.replicas().filter_map(|(address, member)| {
+        let (facts, _) = builder.facts(*address).filter(|_| member.synced)?;
+        facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica)
+    });
+    let demoted_ms = demoted.then(|| builder.now.since(sighting.role_since));
+    lost_ms.min().max(demoted_ms).unwrap_or(0).max(seen_ms)
+}

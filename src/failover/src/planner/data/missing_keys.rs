@@ -1,0 +1,184 @@
+//! *Proven data*: a replica that has dropped keys by itself is no copy of the group. It evicts them for a `maxmemory` of its own
+//! (`replica-ignore-maxmemory no`), or somebody deleted them there. Its link is up, and its offset is that of the primary.
+//!
+//! INFO of two instances is never from the same moment. So their keys are compared at the same place of the stream, and what may
+//! have been written or deleted between two places counts in favour of the replica. Where too much is written for that, only a
+//! rising `evicted_keys` shows it: the number of keys of a queue swings at any rate.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use cfgserver_model::text::count;
+use cfgserver_model::{Address, Age, Facts, Group, KeyCount, Sighting};
+
+use crate::planner::data::estimate::{self, TOGETHER_MS};
+use crate::planner::plan_builder::PlanBuilder;
+
+/// The shortest part of a command in the stream that writes one key: `$1 k $0` of an MSET.
+pub(super) const KEY_BYTES: u64 = 12;
+/// A PING, and how often a primary sends one by default. No command that deletes all keys is a multiple of it.
+const PING_BYTES: u64 = 14;
+const PING_EVERY_MS: Age = 10_000;
+
+/// A replica has fewer keys than its primary had at the same place of the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MissingKeys {
+    pub has: u64,
+    pub of: u64,
+}
+
+impl fmt::Display for MissingKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let of = count(self.of, "key");
+        write!(
+            f,
+            "has only {} of {of}: it evicted the others, or they were deleted there",
+            self.has
+        )
+    }
+}
+
+impl MissingKeys {
+    /// Compares a replica with what its primary had at the same place or later.
+    pub(crate) fn between(has: KeyCount, wanted: KeyCount) -> Option<Self> {
+        let written_later = wanted.offset.saturating_sub(has.offset) / KEY_BYTES;
+        let may_differ = estimate::tolerated_gap(wanted) + written_later;
+        (has.keys.saturating_add(may_differ) < wanted.keys).then_some(Self {
+            has: has.keys,
+            of: wanted.keys,
+        })
+    }
+}
+
+/// Whether a replica has dropped keys, by INFO of both from the same moment.
+pub fn has_dropped_keys(replica: &Facts, primary: &Facts) -> bool {
+    let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
+    counts.is_some_and(|(has, wanted)| MissingKeys::between(has, wanted).is_some())
+}
+
+/// What a replica lacks by what was seen of it and its primary; of the other replicas, if nothing was seen of that.
+pub fn missing_keys(
+    group: &Group,
+    seen: &BTreeMap<Address, Sighting>,
+    address: Address,
+    facts: &Facts,
+) -> Option<MissingKeys> {
+    let replid = &facts.lineage.as_ref()?.replid;
+    let counts = |address: &Address| {
+        seen.get(address)
+            .map_or(&[][..], |seen| seen.written.key_counts(replid))
+    };
+    let now = KeyCount::of(facts)?;
+    let own = counts(&address);
+    match counts(&group.primary) {
+        [] => {
+            let mut others = group.replicas().filter(|(other, _)| **other != address);
+            others.find_map(|(other, _)| compare(own, now, counts(other)))
+        }
+        primarys => compare(own, now, primarys),
+    }
+}
+
+/// [`missing_keys`] by what the planner sees.
+pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<MissingKeys> {
+    missing_keys(builder.group, builder.scene.sightings, address, facts)
+}
+
+/// Compares the counts of a replica, `own` and then `now`, with those of its primary.
+fn compare(own: &[KeyCount], now: KeyCount, wanted: &[KeyCount]) -> Option<MissingKeys> {
+    let as_of = |wanted: &KeyCount| {
+        let offset = wanted.offset;
+        MissingKeys::between(KeyCount { offset, ..now }, *wanted)
+    };
+    // The newest place that can be compared decides.
+    let earlier = own.iter().filter(|place| place.offset < now.offset).rev();
+    let by_offset = std::iter::once(&now).chain(earlier).find_map(|has| {
+        let last = wanted.last()?;
+        match wanted.iter().find(|place| place.offset >= has.offset) {
+            // A full sync may have replaced what it had there.
+            Some(next) => Some(as_of(next).and(MissingKeys::between(*has, *next))),
+            None => is_only_pings(has.offset - last.offset, TOGETHER_MS).then(|| MissingKeys::between(*has, *last)),
+        }
+    });
+    let is_evicting = own.first().is_some_and(|first| first.evicted_keys < now.evicted_keys);
+    let fewest = wanted.iter().min_by_key(|place| place.keys);
+    by_offset.flatten().or_else(|| as_of(fewest.filter(|_| is_evicting)?))
+}
+
+/// Whether a stream that grew by `bytes` in about `ms` has nothing but PINGs.
+pub(crate) fn is_only_pings(bytes: u64, ms: Age) -> bool {
+    bytes.is_multiple_of(PING_BYTES) && bytes / PING_BYTES <= (ms + TOGETHER_MS) / PING_EVERY_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(offset: u64, keys: u64) -> KeyCount {
+        KeyCount {
+            offset,
+            keys,
+            volatile_keys: 0,
+            evicted_keys: 0,
+        }
+    }
+
+    fn missing(own: &[KeyCount], wanted: &[KeyCount]) -> Option<u64> {
+        let (now, earlier) = own.split_last()?;
+        compare(earlier, *now, wanted).map(|found| found.of - found.has)
+    }
+
+    #[test]
+    fn keys_are_compared_at_the_same_place_of_the_stream() {
+        let primary = [at(1_000, 10_000), at(1_014, 10_000)];
+        assert_eq!(missing(&[at(1_000, 1_400)], &primary), Some(8_600));
+        assert_eq!(missing(&[at(1_000, 9_950)], &primary), None, "nearly all");
+        assert_eq!(missing(&[at(1_014, 0)], &primary), Some(10_000), "emptied by hand");
+        assert_eq!(
+            missing(&[at(1_000, 10_000), at(1_500, 0)], &primary),
+            None,
+            "clients may have deleted them since"
+        );
+        let pinged = [at(1_000, 10_000), at(1_014 + 28, 0)];
+        assert_eq!(missing(&pinged, &primary), Some(10_000), "only PINGs came since");
+        assert_eq!(
+            missing(&[at(1_000, 1_400), at(1_100, 1_401)], &primary),
+            Some(8_600),
+            "the last place that both had"
+        );
+        assert_eq!(
+            missing(&[at(1_000, 1_400), at(1_100, 10_001)], &primary),
+            None,
+            "it has copied all since"
+        );
+        assert_eq!(
+            missing(&[at(1_000, 1)], &[at(13_000, 1_000)]),
+            None,
+            "so many were written since"
+        );
+    }
+
+    #[test]
+    fn expired_keys_are_not_missing() {
+        let volatile = |keys| KeyCount {
+            volatile_keys: keys,
+            ..at(1_000, keys)
+        };
+        assert_eq!(missing(&[volatile(8_000)], &[volatile(10_000)]), None);
+        assert_eq!(missing(&[volatile(7_000)], &[volatile(10_000)]), Some(3_000));
+    }
+
+    /// Between two INFOs a queue may have been drained and filled again.
+    #[test]
+    fn beside_a_busy_primary_only_evictions_show_missing_keys() {
+        let busy = [at(0, 10_000), at(1_000_000, 10_000), at(2_000_000, 10_000)];
+        let earlier = at(500_000, 1_500);
+        assert_eq!(missing(&[earlier, at(1_500_000, 1_400)], &busy), None);
+        let evicting = |keys| KeyCount {
+            evicted_keys: 700,
+            ..at(1_500_000, keys)
+        };
+        assert_eq!(missing(&[earlier, evicting(1_400)], &busy), Some(8_600));
+        assert_eq!(missing(&[earlier, evicting(9_950)], &busy), None);
+    }
+}

@@ -1,0 +1,215 @@
+use std::collections::BTreeMap;
+
+use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+use cfgserver_model::{Age, Instant, OldCopy, Role, RunId, Sighting, StreamHistory, Times, Timestamp, Verdict};
+
+use super::freshness::is_complete;
+use super::marks::mark;
+use super::*;
+use crate::planner::testing::{OtherGroup, scene};
+use crate::planner::{Memory, Scene};
+
+const NOW: Instant = Instant(10_000_000);
+const LOG: Timestamp = Timestamp(1_000_000_000);
+
+/// A primary that died `down_ms` ago, and a replica that lost it then.
+struct Case {
+    replica: Facts,
+    old: Option<OldCopy>,
+    down_ms: Option<Age>,
+    /// How long the node stood still before it judged the primary.
+    stalled_ms: Age,
+}
+
+fn replica<'a>(member: &'a Member, facts: &'a Facts) -> Replica<'a> {
+    let address = ADDRESSES[1];
+    Replica { address, member, facts }
+}
+
+impl Case {
+    fn new(down_ms: Option<Age>) -> Self {
+        let mut replica = facts("b", Role::Replica);
+        (replica.primary_link_up, replica.primary_link_down_ms) = (false, down_ms.or(Some(60_000)));
+        let old = None;
+        let stalled_ms = 0;
+        Self {
+            replica,
+            old,
+            down_ms,
+            stalled_ms,
+        }
+    }
+
+    fn look<T>(&self, look: impl FnOnce(&PlanBuilder<'_>, &Member) -> T) -> T {
+        let mut group = group();
+        let replica = Member {
+            old: self.old,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[1], replica.clone());
+        let mut primary = seen_up(facts("a", Role::Primary), NOW);
+        if let Some(ms) = self.down_ms {
+            let since = NOW.minus(ms);
+            (primary.verdict, primary.ok_reply_at) = (Verdict::Down { since }, since.minus(self.stalled_ms));
+        }
+        let replica_seen = Sighting {
+            role_since: NOW.minus(60_000),
+            watched_since: NOW.minus(60_000),
+            ..seen_up(self.replica.clone(), NOW)
+        };
+        let scene = Scene {
+            group: &group,
+            sightings: &BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], replica_seen)]),
+            times: Times::both(LOG),
+            elsewhere: &OtherGroup,
+            ..scene()
+        };
+        let memory = Memory::new(NOW);
+        look(&PlanBuilder::new(&scene, &memory, NOW), &replica)
+    }
+
+    fn unfit(&self, purpose: Purpose) -> Option<Unfit> {
+        self.look(|builder, member| judge(builder, purpose, replica(member, &self.replica)).err())
+    }
+
+    fn mark(&self) -> Option<OldCopy> {
+        self.look(|builder, member| mark(builder, ADDRESSES[1], member, &self.replica))
+    }
+}
+
+/// Its process ended before the primary did, and nobody knows how old its last save is.
+#[test]
+fn a_restarted_replica_is_old_until_it_is_in_sync() {
+    let mut case = Case::new(Some(1_000));
+    case.replica.run_id = RunId::new("restarted");
+    case.replica.primary_link_down_ms = None;
+    assert_eq!(case.mark(), Some(OldCopy::Restarted));
+    case.old = case.mark();
+    assert!(matches!(case.unfit(Purpose::Outage), Some(Unfit::Waiting { on, .. }) if on == ADDRESSES[0]));
+    assert_eq!(case.unfit(Purpose::Planned), Some(Unfit::OldCopy));
+    assert_eq!(case.unfit(Purpose::OldData), None, "an operator accepts it");
+    case.replica.run_id = RunId::new("b");
+    case.replica.primary_link_down_ms = Some(1_000);
+    assert_eq!(case.mark(), None, "it was in sync until a second ago");
+    assert_eq!(case.unfit(Purpose::Outage), None);
+}
+
+/// An outage must not wait for a log entry about each replica that lost its primary.
+#[test]
+fn a_replica_is_marked_only_if_the_primary_outlives_its_link() {
+    assert_eq!(Case::new(Some(60_000)).mark(), None);
+    let since = Timestamp(LOG.0 - 60_000);
+    let mut absent = Case::new(None);
+    assert_eq!(absent.mark(), Some(OldCopy::Since(since)));
+    absent.old = Some(OldCopy::Since(Timestamp(since.0 - 700)));
+    assert_eq!(absent.mark(), absent.old, "Redis counts in whole seconds");
+    absent.replica.primary_link_down_ms = Some(4_000);
+    absent.old = None;
+    assert_eq!(absent.mark(), None, "a link that was just lost is back soon");
+}
+
+#[test]
+fn a_detached_replica_is_as_old_as_that() {
+    let mut detached = Case::new(None);
+    (detached.replica.role, detached.replica.primary_link_down_ms) = (Role::Primary, Some(0));
+    assert_eq!(detached.unfit(Purpose::Planned), Some(Unfit::Astray));
+    detached.old = detached.mark();
+    assert_eq!(detached.old, Some(OldCopy::Since(Timestamp(LOG.0 - 60_000))));
+    detached.down_ms = Some(1_000);
+    assert_eq!(
+        detached.unfit(Purpose::Outage),
+        None,
+        "ten times the default down-after"
+    );
+    detached.old = Some(OldCopy::Since(Timestamp(LOG.0 - 302_000)));
+    assert_eq!(detached.unfit(Purpose::Outage), Some(Unfit::CutOffTooLong));
+    detached.down_ms = Some(3_000);
+    assert_eq!(
+        detached.unfit(Purpose::Outage),
+        None,
+        "the primary died just after that"
+    );
+}
+
+/// It was paused, or its packets were dropped: the link tells nothing.
+#[test]
+fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
+    for link in [(true, None), (false, Some(1_000))] {
+        let mut case = Case::new(Some(1_000));
+        (case.replica.primary_link_up, case.replica.primary_link_down_ms) = link;
+        let unfit = |written: &[(Age, u64)], case: &Case| {
+            let mut known = StreamHistory::default();
+            for (age_ms, offset) in written {
+                let mut primary = facts("a", Role::Primary);
+                primary.primary_offset = *offset;
+                known.note(&primary, NOW.minus(*age_ms));
+            }
+            case.look(|builder, member| {
+                let mut sightings = builder.scene.sightings.clone();
+                sightings.get_mut(&ADDRESSES[0]).unwrap().written = known.into();
+                let scene = Scene {
+                    sightings: &sightings,
+                    ..*builder.scene
+                };
+                let builder = PlanBuilder::new(&scene, builder.memory, NOW);
+                judge(&builder, Purpose::Outage, replica(member, &case.replica)).err()
+            })
+        };
+        let has = case.replica.data_offset();
+        assert_eq!(
+            unfit(&[(400_000, has), (100_000, has + 9)], &case),
+            None,
+            "it is behind"
+        );
+        let old = unfit(&[(400_000, has + 1), (100_000, has + 9)], &case);
+        assert_eq!(old, Some(Unfit::CutOffTooLong));
+    }
+}
+
+/// A node that stood still for minutes finds the primary dead, and the replicas without a link for as long.
+#[test]
+fn a_late_judgement_makes_no_replica_old() {
+    let mut case = Case::new(Some(1_000));
+    case.replica.primary_link_down_ms = Some(400_000);
+    assert_eq!(case.unfit(Purpose::Outage), Some(Unfit::CutOffTooLong));
+    case.stalled_ms = 400_000;
+    assert_eq!(case.unfit(Purpose::Outage), None);
+}
+
+/// Writes would wait while it copies everything.
+#[test]
+fn a_planned_move_needs_a_connected_replica() {
+    let lost = Case::new(None);
+    assert_eq!(lost.unfit(Purpose::Coordinated), Some(Unfit::NotConnected));
+    assert_eq!(lost.unfit(Purpose::Planned), Some(Unfit::NotConnected));
+    assert_eq!(lost.unfit(Purpose::Outage), None);
+}
+
+#[test]
+fn a_copy_is_complete_if_the_process_was_in_sync_and_knows_its_place() {
+    let complete = |change: fn(&mut Facts)| {
+        let mut facts = facts("b", Role::Replica);
+        change(&mut facts);
+        is_complete(&group(), &facts)
+    };
+    assert!(complete(|_| {}));
+    assert!(
+        complete(|facts| (facts.replica_offset, facts.keys) = (0, 0)),
+        "a copy of a primary that had nothing yet"
+    );
+    let lost = |facts: &mut Facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(2_000));
+    assert!(complete(lost), "it has lost its primary");
+    assert!(
+        !complete(|facts| facts.replica_offset = Facts::NO_OFFSET),
+        "it could not load a new copy, and has lost the old one"
+    );
+    assert!(!complete(|facts| facts.sync_in_progress = true));
+    assert!(
+        !complete(|facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, None)),
+        "restarted, and not in sync since"
+    );
+    assert!(!complete(
+        |facts| facts.lineage.as_mut().unwrap().replid = "fresh".into()
+    ));
+    assert!(!complete(|facts| facts.role = Role::Primary));
+}

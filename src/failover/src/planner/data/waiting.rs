@@ -1,0 +1,87 @@
+//! The wait for an instance that may have more data than any candidate. It starts with the outage, and ends after
+//! `accept-loss-after-milliseconds`.
+
+use cfgserver_model::{Address, Facts, Member, Role, Sighting, Timestamp};
+
+use crate::planner::Unfit;
+use crate::planner::data::{Grade, Replica, freshness};
+use crate::planner::plan_builder::PlanBuilder;
+
+/// Checks that a replica with doubtful data may replace the primary now. `why` is the objection to its data.
+pub(super) fn check(builder: &PlanBuilder<'_>, replica: Replica<'_>, grade: Grade, why: Unfit) -> Result<(), Unfit> {
+    let group = builder.group;
+    let others = || {
+        let members = group.members.iter();
+        members.filter(|(address, member)| **address != replica.address && member.quarantine.is_none())
+    };
+    let mut awaited: Vec<Address> = others()
+        .filter(|(address, member)| may_return_with_more(builder, **address, member))
+        .map(|(address, _)| *address)
+        .collect();
+    awaited.sort_by_key(|address| *address != group.primary);
+    if grade == Grade::Empty {
+        // Whoever has the keys would be overwritten as a replica of this one.
+        let has_more = |(address, member): (&Address, &Member)| {
+            let facts = builder.facts(*address).filter(|_| builder.takes_orders(*address));
+            facts.is_some_and(|(facts, _)| {
+                facts.keys > replica.facts.keys && (member.synced || *address == group.primary)
+            })
+        };
+        let has_keys = group
+            .primary_member()
+            .is_none_or(|primary| primary.non_empty || !primary.synced);
+        let is_on_disk = has_keys && awaited.iter().any(|address| !is_ephemeral(builder, *address));
+        if is_on_disk || others().any(has_more) {
+            return Err(why);
+        }
+        // Older keys on the disk of a replica that left earlier are still more than none.
+        let has_file = |(address, member): &(&Address, &Member)| {
+            member.synced && member.non_empty && !builder.takes_orders(**address) && !is_ephemeral(builder, **address)
+        };
+        awaited.extend(others().filter(has_file).map(|(address, _)| *address));
+    }
+    let Some(on) = awaited.first().copied() else {
+        return Ok(());
+    };
+    let now = builder.scene.times.log;
+    let since = group.outage.as_ref().map_or(now, |outage| outage.since);
+    let wait_ms = group.config.accept_loss_after_ms;
+    let until = wait_ms.map(|ms| Timestamp(since.0.saturating_add(ms)));
+    if until.is_some_and(|until| until <= now) {
+        return Ok(());
+    }
+    let why = why.into();
+    Err(Unfit::Waiting { on, until, why })
+}
+
+/// Whether a member had the latest data, and may be available with it soon.
+fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+    let is_primary = address == builder.group.primary;
+    if builder.takes_orders(address) {
+        let facts = builder.facts(address).map(|(facts, _)| facts);
+        let may_have_more = |facts: &Facts| match is_primary {
+            // Its source may be a successor that the nodes do not know.
+            true if facts.role == Role::Replica => {
+                facts.keys > 0 || facts.primary.is_none_or(|source| !builder.group.has_address(source))
+            }
+            true => facts.keys > 0 || builder.sees_up(address),
+            false => facts.keys > 0 && member.was_restarted(facts),
+        };
+        return facts.is_none_or(|facts| facts.loading || may_have_more(&facts));
+    }
+    let lost_at = builder.now.minus(freshness::primary_down_ms(builder));
+    let had_it = member.has_copy() && builder.memory.was_lost_with_primary(builder.scene, address, lost_at);
+    (is_primary || had_it) && !is_gone_with_its_data(builder, address)
+}
+
+/// Whether the process is known to have ended, and has left nothing on disk.
+pub(crate) fn is_gone_with_its_data(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    builder.sighting(address).is_some_and(|seen| seen.refused) && is_ephemeral(builder, address)
+}
+
+/// Whether a member persists nothing. If that is not known, it counts as persistent.
+pub(crate) fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let recorded = || Some(builder.group.members.get(&address)?.ephemeral);
+    let seen = builder.sighting(address).and_then(Sighting::is_ephemeral);
+    seen.or_else(recorded).unwrap_or_default()
+}

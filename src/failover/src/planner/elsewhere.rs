@@ -1,0 +1,198 @@
+//! The planner's view of the rest of the fleet.
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::{Address, GroupId, GroupName, Naming, Revision, RunId, Timestamp};
+use cfgserver_state::{ChangedValue, Happened, ObjectKind, Regions, State, Zones};
+
+use crate::planner::Holder;
+
+/// What the planner needs of other groups, and of the settings that all groups share.
+pub trait Elsewhere {
+    /// The other group that has an instance at this address; or any group that this instance joins or has left by plan.
+    fn address(&self, _group: GroupId, _address: Address) -> Option<GroupName> {
+        None
+    }
+    /// Another group in which this process was seen.
+    fn run_id(&self, _group: GroupId, _run_id: &RunId) -> Option<GroupName> {
+        None
+    }
+    /// Another group whose primary has, or had, this replication id.
+    fn replid(&self, _group: GroupId, _replid: &str) -> Option<GroupName> {
+        None
+    }
+    /// Whether the host of this instance is drained: it is to have no primary.
+    fn is_drained(&self, _address: Address) -> bool {
+        false
+    }
+    /// Whether two instances are in one zone, as far as zones are known.
+    fn share_zone(&self, _one: Address, _other: Address) -> bool {
+        true
+    }
+    /// The region of an address; empty if that is not known, or there are none.
+    fn region(&self, _address: Address) -> &str {
+        ""
+    }
+    /// Whether two instances are in different regions, as far as regions are known.
+    fn are_apart(&self, one: Address, other: Address) -> bool {
+        let (one, other) = (self.region(one), self.region(other));
+        one != other && !one.is_empty() && !other.is_empty()
+    }
+    /// Which region takes over the groups that have their primary at an address, if operators have given its own up.
+    fn taken_over_by(&self, _primary: Address, _now: Timestamp) -> Option<&str> {
+        None
+    }
+    /// Whether two instances are to be in the new group of one split.
+    fn part_together(&self, _one: Address, _other: Address) -> bool {
+        false
+    }
+    /// The region in which the primary of a group belongs, by its pool.
+    fn home(&self, _group: &GroupName) -> Option<&str> {
+        None
+    }
+    /// The instances that join this group or have left it by plan.
+    fn outsiders(&self, _group: GroupId) -> BTreeSet<Address> {
+        BTreeSet::new()
+    }
+    /// Whether the last `apply` named this address as one of the group.
+    fn is_given(&self, _group: GroupId, _address: Address) -> bool {
+        false
+    }
+    /// Whether this process joins the group by plan.
+    fn joins(&self, _group: GroupId, _run_id: &RunId) -> bool {
+        false
+    }
+    /// Whether every node understands the records of this [`LEVEL`](cfgserver_state::LEVEL).
+    fn has_level(&self, _level: u32) -> bool {
+        true
+    }
+    /// Whether a keeper passes writes on from this address, or did.
+    fn is_keeper(&self, _address: Address) -> bool {
+        false
+    }
+    fn resolves_names(&self) -> bool {
+        false
+    }
+    /// The record that has an address, in any group.
+    fn holder(&self, _address: Address) -> Option<Holder<'_>> {
+        None
+    }
+    /// Whether the state may be older than the fleet: the cluster was restored or recovered.
+    fn may_be_from_backup(&self) -> bool {
+        false
+    }
+    /// Whether instances get addresses or host names of others.
+    fn naming(&self) -> Naming {
+        Naming::Addresses
+    }
+}
+
+impl Elsewhere for State {
+    fn address(&self, group: GroupId, address: Address) -> Option<GroupName> {
+        if let Some(other) = self.group_at(address) {
+            return (other.id != group).then(|| other.name.clone());
+        }
+        // One that joins or has left by plan is no member, whatever a primary lists.
+        let other = self.group(self.outsider(address)?)?;
+        Some(other.name.clone())
+    }
+
+    fn run_id(&self, group: GroupId, run_id: &RunId) -> Option<GroupName> {
+        if !run_id.is_drawn() {
+            return None;
+        }
+        let other = self.groups_of_run_id(run_id).find(|id| *id != group)?;
+        self.group(other).map(|other| other.name.clone())
+    }
+
+    fn replid(&self, group: GroupId, replid: &str) -> Option<GroupName> {
+        let other = self.groups_of_replid(replid).find(|id| *id != group)?;
+        self.group(other).map(|other| other.name.clone())
+    }
+
+    fn is_drained(&self, address: Address) -> bool {
+        match self.group_at(address) {
+            Some(group) => self.has_drained(group, address),
+            None => Self::is_drained(self, address.ip),
+        }
+    }
+
+    fn share_zone(&self, one: Address, other: Address) -> bool {
+        let zones = Zones::of(self);
+        zones.of_ip(one.ip) == zones.of_ip(other.ip)
+    }
+
+    fn region(&self, address: Address) -> &str {
+        Regions::of(self).map_or("", |regions| regions.of_ip(address.ip))
+    }
+
+    fn taken_over_by(&self, primary: Address, now: Timestamp) -> Option<&str> {
+        if self.header().takeovers.is_empty() {
+            return None;
+        }
+        let takeover = self.header().takeovers.get(self.region(primary))?;
+        (takeover.until > now).then_some(takeover.to.as_str())
+    }
+
+    fn part_together(&self, one: Address, other: Address) -> bool {
+        let mut halves = self.splits().map(|(.., split)| &split.instances);
+        halves.any(|half| half.contains(&one) && half.contains(&other))
+    }
+
+    fn home(&self, group: &GroupName) -> Option<&str> {
+        self.home_of(group)
+    }
+
+    fn outsiders(&self, group: GroupId) -> BTreeSet<Address> {
+        let known = self.membership(group).into_iter();
+        let outsiders = known.flat_map(|known| known.joining.keys().chain(known.left.keys()));
+        outsiders.copied().collect()
+    }
+
+    fn is_given(&self, group: GroupId, address: Address) -> bool {
+        let applied = self.applied(group);
+        applied.is_some_and(|applied| applied.instances.contains(&address))
+    }
+
+    fn joins(&self, group: GroupId, run_id: &RunId) -> bool {
+        let mut joining = self
+            .membership(group)
+            .into_iter()
+            .flat_map(|known| known.joining.values());
+        joining.any(|joining| joining.run_id == *run_id)
+    }
+
+    fn has_level(&self, level: u32) -> bool {
+        self.header().level >= level
+    }
+
+    fn is_keeper(&self, address: Address) -> bool {
+        let name = address.to_string();
+        let is_it =
+            |value: &ChangedValue| value.kind == ObjectKind::Keeper && value.names.iter().any(|known| **known == *name);
+        let mut records = self.history().before(Revision::MAX);
+        let mut was_one = || {
+            records.any(|(_, record)| match &record.what {
+                Happened::Changed(changed) => changed.values.iter().any(is_it),
+                Happened::Switched(_) => false,
+            })
+        };
+        self.groups().any(|group| group.keeper == Some(address)) || was_one()
+    }
+
+    fn resolves_names(&self) -> bool {
+        self.header().shared.resolve_hostnames
+    }
+
+    fn holder(&self, address: Address) -> Option<Holder<'_>> {
+        Holder::of(self, address)
+    }
+
+    fn may_be_from_backup(&self) -> bool {
+        self.header().generation > 0
+    }
+
+    fn naming(&self) -> Naming {
+        self.header().shared.naming()
+    }
+}

@@ -1,0 +1,301 @@
+//! The text of `CFG EXPLAIN`: why a group is not failed over, or how far its failover is.
+//!
+//! Decides nothing itself, but calls the same functions as the planner.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::text::lost;
+use cfgserver_model::{
+    Abort, Address, Age, Failover, Fault, Instant, LeftAlone, LostWrites, NodeId, ReconfStep, Role, Stage, Switch,
+    Verdict,
+};
+
+use crate::detection::Judgement;
+use crate::planner::candidates::selection::{Purpose, Selection, select};
+use crate::planner::safety::returning_link::awaits_primary_until;
+use crate::planner::{HeldBack, Memory, Scene, has_the_only_keys, held_back};
+
+/// The vote of each node of the electorate about the primary; `None` if there is no fresh one.
+pub type Voices = BTreeMap<NodeId, Option<Judgement>>;
+
+/// The lines of the reply. Only the leader has `votes` and a filled `memory`.
+pub fn explain(scene: &Scene<'_>, memory: &Memory, voices: Option<&Voices>, now: Instant) -> Vec<String> {
+    let group = scene.group;
+    let selection = select(scene, memory, purpose(scene, memory), now);
+    let mut lines = vec![format!(
+        "group {}: primary {}, epoch {}, config epoch {}, version {}",
+        group.name, group.primary, group.epoch, group.config_epoch, group.version
+    )];
+    lines.push(format!("state: {}", state(scene)));
+    lines.extend(group.failover.as_ref().map(|failover| open_failover(scene, failover)));
+    lines.push(format!(
+        "next attempt: {}",
+        next_attempt(scene, memory, &selection, now)
+    ));
+    if let Some(held) = held(scene, &selection) {
+        lines.push(format!("held back: {held}"));
+    }
+    lines.push(votes(scene, voices));
+    if let Some(voices) = voices {
+        lines.extend(voices.iter().map(|(node, voice)| of_node(scene, *node, *voice)));
+    }
+    lines.push(format!(
+        "node {} sees {}: {}",
+        scene.node,
+        group.primary,
+        seen(scene, group.primary, now)
+    ));
+    for (address, _) in group.replicas() {
+        let fit = fitness(&selection, *address);
+        let left = if has_the_only_keys(group, scene.sightings, *address) {
+            "; it gets no orders: the primary has no keys"
+        } else {
+            ""
+        };
+        lines.push(format!(
+            "replica {address}: {}; {fit}{left}",
+            seen(scene, *address, now)
+        ));
+    }
+    lines.extend(group.abort.as_ref().map(|abort| last_abort(scene, abort)));
+    lines.extend(group.switches.last().map(|switch| last_switch(scene, switch)));
+    lines.extend(group.lost.as_ref().map(|lost| lost_writes(scene, lost)));
+    lines
+}
+
+/// Why an automatic failover is held back. Without a replica, the brake is not what has to be repaired.
+fn held(scene: &Scene<'_>, selection: &Selection) -> Option<HeldBack> {
+    match held_back(scene.group, scene.times) {
+        Some(HeldBack::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
+            Some(HeldBack::NoGoodReplica)
+        }
+        Some(HeldBack::Braked(_)) if scene.primary_is_gone() => None,
+        held => held,
+    }
+}
+
+/// The purpose of a failover if it began now.
+fn purpose(scene: &Scene<'_>, memory: &Memory) -> Purpose {
+    match memory.emptied_at() {
+        Some(since) => Purpose::Returned { since },
+        None if scene.alarm() => Purpose::Outage,
+        None => Purpose::Standby,
+    }
+}
+
+fn state(scene: &Scene<'_>) -> String {
+    let group = scene.group;
+    match &group.outage {
+        Some(outage) => format!("the primary is down, agreed {} ago", span(ago(scene, outage.since.0))),
+        None if scene.tally.down >= group.config.quorum => {
+            "enough nodes see the primary down, but a majority sees it up: no failover".to_owned()
+        }
+        None if scene.alarm() => "some nodes see the primary down, but fewer than the quorum".to_owned(),
+        None if group.failover.is_some() => "a failover is in progress".to_owned(),
+        None => unknown_to_node(scene).unwrap_or_else(|| "no failure seen".to_owned()),
+    }
+}
+
+/// Why this node does not know the state of a primary that replies.
+fn unknown_to_node(scene: &Scene<'_>) -> Option<String> {
+    let sighting = scene.sightings.get(&scene.group.primary)?;
+    if sighting.locked {
+        return Some(
+            "the primary refuses the login of this node: check auth-user, auth-pass and maxclients".to_owned(),
+        );
+    }
+    let fault = sighting.info_fault()?;
+    Some(format!(
+        "the primary replies, but its replicas are unknown because its INFO cannot be used: {fault}"
+    ))
+}
+
+fn open_failover(scene: &Scene<'_>, failover: &Failover) -> String {
+    let stage = match &failover.stage {
+        Stage::Promote => "is being promoted".to_owned(),
+        Stage::Undo { .. } => "is not promoted, and the old primary gets its role and its writes back".to_owned(),
+        Stage::Reconfigure { steps } => {
+            let left = |step: &&ReconfStep| !matches!(step, ReconfStep::Done | ReconfStep::GivenUp);
+            let left = steps.values().filter(left).count();
+            format!("was promoted, replicas left to reconfigure: {left}")
+        }
+    };
+    let (epoch, candidate) = (failover.epoch, failover.candidate);
+    let since = span(ago(scene, failover.opened_at.0));
+    format!("failover {epoch}, opened {since} ago: {candidate} {stage}")
+}
+
+fn next_attempt(scene: &Scene<'_>, memory: &Memory, selection: &Selection, now: Instant) -> String {
+    let group = scene.group;
+    if group.failover.is_some() {
+        return "after the failover in progress".to_owned();
+    }
+    let left = |held: &HeldBack| held.left_ms(scene.times).map(span);
+    let awaits = |(candidate, _): &(Address, _)| awaits_primary_until(scene, memory, *candidate, now);
+    match held(scene, selection) {
+        Some(HeldBack::LeftAlone(LeftAlone::Observed)) => format!(
+            "never in mode observe; SENTINEL SET {} mode manage ends that",
+            group.name
+        ),
+        Some(held @ HeldBack::LeftAlone(LeftAlone::FailoverOff(_))) => match left(&held) {
+            Some(left) => format!("not for another {left}, then at once if the primary is down"),
+            None => format!("after SENTINEL SET {} failover on", group.name),
+        },
+        Some(HeldBack::NoReplica) => "when the group has a replica".to_owned(),
+        Some(held @ HeldBack::Braked(_)) => {
+            format!("not for another {}", left(&held).unwrap_or_default())
+        }
+        _ if !scene.outage_agreed() => {
+            format!("when the quorum of {} nodes sees the primary down", group.config.quorum)
+        }
+        _ if selection.chosen.is_some() => match selection.chosen.as_ref().and_then(awaits) {
+            Some(until) => format!(
+                "in {}, unless the primary comes back into sight as its replica did",
+                span(until.since(now))
+            ),
+            None => "at once".to_owned(),
+        },
+        _ if selection.wait().is_some() => selection.countdown(scene.times.log).unwrap_or_default(),
+        _ => match memory
+            .failed_candidates
+            .values()
+            .map(|failed| failed.until)
+            .filter(|at| *at > now)
+            .min()
+        {
+            Some(until) => format!("when a replica can be promoted, or in {}", span(until.since(now))),
+            None => "when a replica can be promoted".to_owned(),
+        },
+    }
+}
+
+fn votes(scene: &Scene<'_>, voices: Option<&Voices>) -> String {
+    let quorum = scene.group.config.quorum;
+    if voices.is_none() {
+        return format!("votes: known to the leader only; quorum {quorum}");
+    }
+    let tally = scene.tally;
+    let few = if quorum > tally.electorate {
+        ", more than there are nodes: no automatic failover until it is lower"
+    } else {
+        ""
+    };
+    let (down, up, nodes) = (tally.down, tally.up, tally.electorate);
+    format!("votes: {down} down, {up} up of {nodes} nodes; quorum {quorum}{few}")
+}
+
+fn of_node(scene: &Scene<'_>, node: NodeId, voice: Option<Judgement>) -> String {
+    let verdict = match voice {
+        Some(Judgement::Down) => "down",
+        Some(Judgement::Up) => "up",
+        Some(Judgement::Unknown) => "not judged yet",
+        None => return format!("node {node}: no vote received"),
+    };
+    let reach = scene.tally.reach.get(&node).into_iter().flatten();
+    let reach: Vec<String> = reach.map(Address::to_string).collect();
+    let reach = if reach.is_empty() {
+        "no replica".to_owned()
+    } else {
+        reach.join(", ")
+    };
+    let leads = if node == scene.node { " (leads)" } else { "" };
+    format!("node {node}{leads}: {verdict}; reaches {reach}")
+}
+
+fn seen(scene: &Scene<'_>, address: Address, now: Instant) -> String {
+    let Some(sighting) = scene.sightings.get(&address) else {
+        return "not seen yet".to_owned();
+    };
+    let mut text = match sighting.verdict {
+        Verdict::Up => "up".to_owned(),
+        Verdict::Down { since } => format!("down for {}", span(now.since(sighting.last_sign().unwrap_or(since)))),
+        Verdict::Unknown => "not judged yet".to_owned(),
+    };
+    if let Some(facts) = &sighting.facts {
+        let (role, offset) = match facts.role {
+            Role::Primary => ("master", facts.primary_offset),
+            Role::Replica => ("replica", facts.replica_offset),
+        };
+        text.push_str(&format!(", {role}, offset {offset}, {} keys", facts.keys));
+        if let Some(at) = sighting.facts_at {
+            text.push_str(&format!(" {} ago", span(now.since(at))));
+        }
+    }
+    if let Some(error) = &sighting.error {
+        text.push_str(&format!(", last error: {error}"));
+    }
+    text
+}
+
+fn fitness(selection: &Selection, address: Address) -> String {
+    match (selection.unfit.get(&address), &selection.chosen) {
+        (Some(why), _) => format!("cannot be promoted: {why}"),
+        (None, Some((chosen, _))) if *chosen == address => "would be promoted".to_owned(),
+        (None, _) => "could be promoted".to_owned(),
+    }
+}
+
+/// What a former primary had alone when it came back.
+fn lost_writes(scene: &Scene<'_>, known: &LostWrites) -> String {
+    let since = span(ago(scene, known.at.0));
+    let saved = known.saved.as_ref();
+    let saved = saved.map_or_else(String::new, |saved| {
+        format!(", saved on node {}: cfgserver lost {}", saved.node, scene.group.name)
+    });
+    if let Some(kept) = &known.kept {
+        let (loss, instance) = (lost(&known.loss), known.instance);
+        return format!("{instance}: {loss}, saved by keeper {} in {}", kept.keeper, kept.file);
+    }
+    format!(
+        "{} became a replica {since} ago: {}{saved}",
+        known.instance,
+        lost(&known.loss)
+    )
+}
+
+fn last_abort(scene: &Scene<'_>, abort: &Abort) -> String {
+    let why = match &abort.fault {
+        Fault::NoGoodReplica => "no replica could be promoted",
+        Fault::Candidate(why) | Fault::Primary(why) => why,
+        Fault::PrimaryBack => "the primary was back",
+        Fault::Timeout => "failover-timeout was over",
+    };
+    let reasons = abort
+        .replicas
+        .iter()
+        .map(|(address, why)| format!("; {address}: {why}"));
+    let reasons: String = reasons.collect();
+    let since = span(ago(scene, abort.at.0));
+    format!(
+        "last attempt ended without a switch {since} ago (epoch {}): {why}{reasons}",
+        abort.epoch
+    )
+}
+
+fn last_switch(scene: &Scene<'_>, switch: &Switch) -> String {
+    let since = span(ago(scene, switch.at.0));
+    let cause = if switch.automatic {
+        "automatic"
+    } else {
+        "by an operator"
+    };
+    format!("last switch {since} ago: {} to {}, {cause}", switch.from, switch.to)
+}
+
+fn ago(scene: &Scene<'_>, at: u64) -> Age {
+    scene.times.log.0.saturating_sub(at)
+}
+
+/// Formats a length of time.
+fn span(ms: Age) -> String {
+    match ms {
+        0..10_000 => format!("{ms} ms"),
+        10_000..600_000 => format!("{} s", ms / 1_000),
+        600_000..36_000_000 => format!("{} min", ms / 60_000),
+        _ => format!("{} h", ms / 3_600_000),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,159 @@
+//! Why an automatic failover of a group is held back, as far as every node knows: without votes, sightings or the
+//! leader's memory.
+
+use std::fmt;
+
+use cfgserver_model::{Age, Fault, Group, LeftAlone, Times, Timestamp};
+
+use crate::planner::safety::brake;
+
+/// Why an automatic failover is held back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HeldBack {
+    /// The group is left to its operators.
+    LeftAlone(LeftAlone),
+    /// No replica is known.
+    NoReplica,
+    /// The brake on flapping.
+    Braked(Timestamp),
+    /// The primary is down, and no replica may be promoted.
+    NoGoodReplica,
+}
+
+/// Why an automatic failover would be held back at `now`; `None` if it would not.
+pub fn held_back(group: &Group, now: Times) -> Option<HeldBack> {
+    if let Some(why) = group.config.left_alone(now.wall) {
+        Some(HeldBack::LeftAlone(why))
+    } else if group.replicas().next().is_none() {
+        Some(HeldBack::NoReplica)
+    } else if let Some(end) = brake::held_until(group, now.log) {
+        Some(HeldBack::Braked(end))
+    } else {
+        let fault = group
+            .outage
+            .as_ref()
+            .and(group.abort.as_ref())
+            .map(|abort| &abort.fault);
+        (group.failover.is_none() && fault == Some(&Fault::NoGoodReplica)).then_some(HeldBack::NoGoodReplica)
+    }
+}
+
+impl HeldBack {
+    /// Time until the reason ends, where that is known.
+    pub fn left_ms(&self, now: Times) -> Option<Age> {
+        match self {
+            Self::LeftAlone(LeftAlone::FailoverOff(automatic)) => automatic.left_ms(now.wall),
+            Self::Braked(end) => Some(end.0.saturating_sub(now.log.0)),
+            Self::LeftAlone(LeftAlone::Observed) | Self::NoReplica | Self::NoGoodReplica => None,
+        }
+    }
+}
+
+impl fmt::Display for HeldBack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LeftAlone(LeftAlone::Observed) => "the group is in mode observe",
+            Self::LeftAlone(LeftAlone::FailoverOff(_)) => "automatic failover is off",
+            Self::NoReplica => "no replica is known",
+            Self::Braked(_) => "waiting after recent switches; SENTINEL FAILOVER does not wait",
+            Self::NoGoodReplica => "no replica is good",
+        })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, group, member};
+    use cfgserver_model::{Abort, Automatic, Mode, Outage, RunId, Switch};
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(100_000_000);
+
+    fn held(change: impl FnOnce(&mut Group)) -> Option<(String, Option<Age>)> {
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        change(&mut group);
+        let now = Times::both(NOW);
+        held_back(&group, now).map(|held| (held.to_string(), held.left_ms(now)))
+    }
+
+    fn why(text: &str, left_ms: Option<Age>) -> Option<(String, Option<Age>)> {
+        Some((text.to_owned(), left_ms))
+    }
+
+    #[test]
+    fn maintenance_ends_by_the_wall_clock_and_the_brake_by_the_time_of_the_log() {
+        let ahead_ms = 3_600_000;
+        let now = Times {
+            wall: NOW,
+            log: Timestamp(NOW.0 + ahead_ms),
+        };
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        group.config.automatic = Automatic::OffUntil(Timestamp(NOW.0 + 60_000));
+        assert_eq!(held_back(&group, now).and_then(|held| held.left_ms(now)), Some(60_000));
+        group.config.automatic = Automatic::On;
+        group.switches = [20_000, 10_000].map(|ago| automatic_switch(now.log.0 - ago)).into();
+        assert_eq!(held_back(&group, now).and_then(|held| held.left_ms(now)), Some(20_000));
+    }
+
+    fn automatic_switch(at: u64) -> Switch {
+        Switch {
+            revision: 1,
+            from: ADDRESSES[0],
+            from_host: None,
+            to: ADDRESSES[1],
+            epoch: 1,
+            at: Timestamp(at),
+            automatic: true,
+            fork: None,
+            from_run_id: Some(RunId::new("a")),
+            to_run_id: None,
+        }
+    }
+
+    #[test]
+    fn each_reason_has_a_text_and_its_remaining_time() {
+        assert_eq!(held(|_| {}), None);
+        let observing = held(|group| group.config.mode = Mode::Observe);
+        assert_eq!(observing, why("the group is in mode observe", None));
+        let off = held(|group| group.config.automatic = Automatic::Off);
+        assert_eq!(off, why("automatic failover is off", None));
+        let until = held(|group| group.config.automatic = Automatic::OffUntil(Timestamp(NOW.0 + 7)));
+        assert_eq!(until, why("automatic failover is off", Some(7)));
+        assert_eq!(held(|group| group.config.automatic = Automatic::OffUntil(NOW)), None);
+        let alone = held(|group| group.members.retain(|address, _| *address == ADDRESSES[0]));
+        assert_eq!(alone, why("no replica is known", None));
+        let braked = held(|group| {
+            group.switches = vec![automatic_switch(NOW.0 - 20_000), automatic_switch(NOW.0 - 10_000)];
+        });
+        let text = "waiting after recent switches; SENTINEL FAILOVER does not wait";
+        assert_eq!(braked, why(text, Some(20_000)));
+    }
+
+    #[test]
+    fn a_failed_attempt_counts_while_the_outage_lasts() {
+        let aborted = |group: &mut Group| {
+            group.abort = Some(Abort {
+                epoch: 1,
+                at: NOW,
+                fault: Fault::NoGoodReplica,
+                replicas: BTreeMap::new(),
+            });
+        };
+        assert_eq!(held(aborted), None);
+        let down = held(|group| {
+            aborted(group);
+            group.outage = Some(Outage {
+                since: NOW,
+                votes: 2,
+                silent_ms: None,
+            });
+        });
+        assert_eq!(down, why("no replica is good", None));
+    }
+}

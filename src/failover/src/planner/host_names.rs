@@ -1,0 +1,282 @@
+//! Members with host names: a member is its name, and has the address that the name resolves to.
+//!
+//! ```text
+//! named member, lookup due -> Action::Look -> Memory -> at another address -> Relocate
+//! replica that announced a name ------------> Memory -> at this address    -> Name
+//! ```
+//!
+//! A failed lookup confirms nothing: the process on record keeps its address, and a new one there must show by its replication that it
+//! belongs to the group. Not here: the resolver (`node::leader` calls it), and checks of the data at the new address
+//! (`record_members`, `safety`), which are those of any restart.
+
+mod listed;
+mod moves;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cfgserver_model::{Address, Age, Facts, Group, Host, HostName, Instant, Member, RunId};
+use cfgserver_state::Command;
+pub(super) use listed::claim_listed;
+pub use moves::Holder;
+
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{of_group_lineage, same_replid};
+use crate::planner::{Action, Memory, Scene};
+
+/// Period of lookups for a healthy member.
+const CALM_MS: Age = 10_000;
+/// Period of lookups for a member that cannot be reached, or is another process than recorded.
+const UNSETTLED_MS: Age = 1_000;
+/// The same for the primary until its outage is agreed. Replicas look its name up every second, and would copy an empty successor.
+const LOST_PRIMARY_MS: Age = 250;
+/// Age limit of a lookup for a decision.
+const FRESH_MS: Age = 3_000;
+/// An instance that has not replied for this long may be gone, although its connection is open.
+const SILENT_MS: Age = 1_000;
+/// How long a name must fail before replication alone identifies a new process. It may be another member, whose name is about to resolve.
+const UNRESOLVED_MS: Age = 5_000;
+/// Spreads the first lookups of many groups.
+const SPREAD: u64 = 97;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lookup {
+    pub(super) asked_at: Instant,
+    pub(super) under_way: bool,
+    /// When the last lookup ended.
+    pub(super) answered_at: Option<Instant>,
+    /// Its result; `None` if the name could not be resolved.
+    pub(super) found: Option<FoundHost>,
+    /// The process at the address of the member when the last lookup began. The result says nothing about a later one.
+    about: Option<RunId>,
+    /// When the first lookup about that process began.
+    about_since: Instant,
+    /// The process for the lookup that is under way.
+    asked_about: Option<RunId>,
+}
+
+impl Lookup {
+    fn leads_to(&self, address: Address) -> bool {
+        self.found.as_ref().is_some_and(|found| found.ips.contains(&address.ip))
+    }
+
+    /// Whether the lookup began while this process had the address of the member, or found it behind the name.
+    fn is_about(&self, facts: &Facts) -> bool {
+        let there = self.found.as_ref().and_then(|found| found.there.as_ref());
+        self.about.as_ref() == Some(&facts.run_id) || there.is_some_and(|(_, there)| there.run_id == facts.run_id)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundHost {
+    /// The addresses of the name; not empty. The first one counts if none of them is known.
+    pub ips: Vec<IpAddr>,
+    /// The instance at the first address, if the member is recorded at none of them, or the host is an IP address.
+    pub there: Option<(Address, Facts)>,
+}
+
+impl Memory {
+    pub(super) fn lookup_started(&mut self, scene: &Scene<'_>, host: &Host, port: u16, now: Instant) {
+        let member = member_named(scene.group, host, port);
+        let seen = member.and_then(|address| self.newest_facts(scene, address));
+        let lookup = self.lookups.entry((host.clone(), port)).or_default();
+        (lookup.asked_at, lookup.under_way) = (now, true);
+        lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
+    }
+
+    /// Records the result of a lookup; `None` if the name could not be resolved. Returns whether that differs from the
+    /// last lookup.
+    pub fn looked(&mut self, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
+        let lookup = self.lookups.entry((host.clone(), port)).or_default();
+        let could = lookup.found.is_some() || lookup.answered_at.is_none();
+        let can = found.is_some();
+        (lookup.under_way, lookup.answered_at, lookup.found) = (false, Some(now), found);
+        if lookup.about != lookup.asked_about {
+            (lookup.about, lookup.about_since) = (lookup.asked_about.take(), lookup.asked_at);
+        }
+        could != can
+    }
+
+    fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&Lookup> {
+        self.lookups.get(&(host.into(), port))
+    }
+}
+
+fn member_named(group: &Group, host: &Host, port: u16) -> Option<Address> {
+    match host {
+        Host::Name(name) => group.member_named(name, port),
+        Host::Ip(_) => None,
+    }
+}
+
+/// Resolves the names of members, and proposes the addresses of those that have moved. Runs before every stage.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    if group.hosts.is_empty() || !builder.scene.elsewhere.resolves_names() {
+        return;
+    }
+    for (address, host) in &group.hosts {
+        if let Some(member) = group.members.get(address) {
+            let pace = pace(builder, *address, member);
+            request_lookup(builder, host, address.port, pace);
+        }
+    }
+    moves::plan(builder);
+}
+
+/// When a name is looked up.
+#[derive(Clone, Copy)]
+struct Pace {
+    first: Instant,
+    every_ms: Age,
+}
+
+impl Pace {
+    fn every(every_ms: Age) -> Self {
+        let first = Instant::default();
+        Self { first, every_ms }
+    }
+}
+
+fn pace(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Pace {
+    let group = builder.group;
+    let restarted = builder.facts(address).filter(|(facts, _)| member.was_restarted(facts));
+    if restarted.is_none() && builder.sees_up(address) && answers(builder, address) {
+        let spread_ms = group.id.0.wrapping_mul(SPREAD) % CALM_MS;
+        let (first, every_ms) = (builder.memory.took_over_at.plus(spread_ms), CALM_MS);
+        return Pace { first, every_ms };
+    }
+    Pace::every(match address == group.primary && group.outage.is_none() {
+        _ if is_looking_up(builder, address) => 0,
+        true => LOST_PRIMARY_MS,
+        false => UNSETTLED_MS,
+    })
+}
+
+/// Whether the probe is connected, and not waiting for a reply.
+fn answers(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let asked_at = builder.sighting(address).and_then(|seen| seen.ping_sent_at);
+    builder.is_connected(address) && asked_at.is_none_or(|at| builder.now.since(at) < SILENT_MS)
+}
+
+/// Requests a lookup if it is due.
+fn request_lookup(builder: &mut PlanBuilder<'_>, host: impl Into<Host>, port: u16, pace: Pace) {
+    let host = host.into();
+    let due = match builder.memory.lookup(host.clone(), port) {
+        Some(Lookup { under_way: true, .. }) => return,
+        Some(lookup) => lookup.asked_at.plus(pace.every_ms),
+        None => pace.first,
+    };
+    if builder.now < due {
+        builder.wake_by(due);
+        return;
+    }
+    let known = member_named(builder.group, &host, port);
+    builder.act(Action::Look { host, port, known });
+}
+
+/// The last lookup of a name, if it is recent enough for a decision.
+fn fresh_lookup<'a>(builder: &PlanBuilder<'a>, host: impl Into<Host>, port: u16) -> Option<&'a Lookup> {
+    let is_fresh = |lookup: &&Lookup| lookup.answered_at.is_some_and(|at| builder.now.since(at) <= FRESH_MS);
+    builder.memory.lookup(host, port).filter(is_fresh)
+}
+
+/// Whether a member may be about to move: a new process has its address, and its name is being looked up or leads to another one.
+pub(super) fn may_have_moved(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let lookup = builder
+        .group
+        .hosts
+        .get(&address)
+        .and_then(|host| fresh_lookup(builder, host, address.port));
+    let found = lookup
+        .filter(|lookup| !lookup.leads_to(address))
+        .and_then(|lookup| lookup.found.as_ref());
+    let is_elsewhere = found.is_some_and(|found| found.there.is_some());
+    is_elsewhere || is_looking_up(builder, address)
+}
+
+/// Whether the name of a member has not been looked up since a new process answers at its address.
+fn is_looking_up(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let host = builder
+        .group
+        .hosts
+        .get(&address)
+        .filter(|_| builder.scene.elsewhere.resolves_names());
+    let member = builder.group.members.get(&address);
+    host.zip(member)
+        .zip(builder.facts(address))
+        .is_some_and(|((host, member), (facts, _))| {
+            let lookup = builder.memory.lookup(host, address.port);
+            member.was_restarted(&facts) && !lookup.is_some_and(|lookup| lookup.is_about(&facts))
+        })
+}
+
+/// Whether another process than the recorded one has the address of a named member, and neither the name nor its replication shows that
+/// it is the member: the address may belong to another pod by now.
+pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+    let host = builder.group.hosts.get(&address);
+    let Some(host) = host.filter(|_| member.was_restarted(facts) && builder.scene.elsewhere.resolves_names()) else {
+        return false;
+    };
+    let lookup = builder.memory.lookup(host, address.port);
+    match lookup.filter(|lookup| lookup.is_about(facts)) {
+        None => true,
+        Some(lookup) if lookup.found.is_some() => !lookup.leads_to(address),
+        Some(lookup) if builder.now.since(lookup.about_since) < UNRESOLVED_MS => true,
+        Some(_) => !of_group_lineage(builder.group, member, facts) && !is_attached(builder, address, facts),
+    }
+}
+
+/// Whether the process replicates from a member, or a recorded replica does from it. A restart from an append-only file leaves no other
+/// evidence.
+fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> bool {
+    let is_its_replica = |(other, member): (&Address, &Member)| {
+        builder.facts(*other).is_some_and(|(replica, _)| {
+            let is_in_sync = replica.primary_link_up && same_replid(replica.lineage.as_ref(), facts.lineage.as_ref());
+            !member.was_restarted(&replica) && replica.primary == Some(address) && is_in_sync
+        })
+    };
+    let group = builder.group;
+    facts.primary.is_some_and(|source| group.has_address(source)) || group.replicas().any(is_its_replica)
+}
+
+/// The address of a host name, once a lookup has found it.
+pub(super) fn address_of(builder: &mut PlanBuilder<'_>, host: &HostName, port: u16) -> Option<Address> {
+    request_lookup(builder, host, port, Pace::every(UNSETTLED_MS));
+    let found = fresh_lookup(builder, host, port)?.found.as_ref()?;
+    Address::new(*found.ips.first()?, port).ok()
+}
+
+/// Adds replicas that the primary lists by unknown host names, by the same rules as those with addresses.
+pub(super) fn discover(builder: &mut PlanBuilder<'_>, room: usize) {
+    let Some((facts, _)) = builder.facts(builder.group.primary) else {
+        return;
+    };
+    if !builder.scene.elsewhere.resolves_names() {
+        return;
+    }
+    let mut hosts = BTreeMap::new();
+    for line in facts.named_replicas.iter().take(room) {
+        let unknown_at = |address: &Address| !builder.group.hosts.contains_key(address);
+        let found = builder
+            .memory
+            .lookup(&line.host, line.port)
+            .and_then(|lookup| lookup.found.clone());
+        let ips = found.map(|found| found.ips).unwrap_or_default();
+        let addresses = ips.into_iter().filter_map(|ip| Address::new(ip, line.port).ok());
+        let addresses: Vec<Address> = addresses.filter(unknown_at).collect();
+        let member = addresses
+            .iter()
+            .find(|address| builder.group.members.contains_key(address));
+        let chosen = member.or(addresses.first()).copied();
+        let elsewhere = |address: &Address| builder.scene.elsewhere.address(builder.group.id, *address).is_some();
+        match chosen.filter(|address| !elsewhere(address)) {
+            Some(address) => _ = hosts.insert(address, line.host.clone()),
+            None => request_lookup(builder, &line.host, line.port, Pace::every(UNSETTLED_MS)),
+        }
+    }
+    if !hosts.is_empty() && !builder.proposes() {
+        let (group, on) = builder.target();
+        builder.propose(Command::Name { group, on, hosts });
+    }
+}

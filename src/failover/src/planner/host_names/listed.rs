@@ -1,0 +1,81 @@
+//! Frees the address of a replica that the primary lists, when the record of another instance still has it.
+//!
+//! The list alone proves nothing: behind a gateway, another server may listen at the address from which a replica connects. So the process
+//! at the address is asked, with the login of this group, whom it replicates from.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Facts, Group, NamedReplica, Role};
+use cfgserver_state::{Command, NAMES_LEVEL};
+
+use super::moves::{Holder, relocation};
+use super::{CALM_MS, Pace, UNSETTLED_MS, fresh_lookup, request_lookup};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::same_replid;
+
+/// Proposes that a record yields its address. The replica there is then discovered like any other.
+pub(crate) fn claim_listed(builder: &mut PlanBuilder<'_>) {
+    let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
+    let Some((facts, _)) = builder
+        .facts(group.primary)
+        .filter(|_| elsewhere.has_level(NAMES_LEVEL))
+    else {
+        return;
+    };
+    let resolved = |line: &NamedReplica| {
+        let found = fresh_lookup(builder, &line.host, line.port)?.found.as_ref()?;
+        Address::new(*found.ips.first()?, line.port).ok()
+    };
+    let by_address = facts.replicas.iter().map(|line| line.address);
+    let unknown = by_address.filter(|address| !group.has_address(*address));
+    let listed: Vec<Address> = unknown
+        .chain(facts.named_replicas.iter().filter_map(resolved))
+        .collect();
+    for address in listed {
+        if let Some(Holder::Group(holder)) = elsewhere.holder(address)
+            && !builder.proposes()
+            && yields(builder, holder, address)
+        {
+            let groups = vec![relocation(holder, BTreeMap::from([(address, None)]))];
+            builder.propose(Command::Relocate { groups });
+        }
+    }
+}
+
+/// Whether the record of `holder` at this address is obsolete, and a replica of this group answers there. A primary never yields.
+fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bool {
+    let is_own = holder.id == builder.group.id;
+    let host = holder
+        .hosts
+        .get(&address)
+        .filter(|_| builder.scene.elsewhere.resolves_names());
+    if holder.counted_at(address) == holder.primary || is_own && host.is_none() {
+        return false;
+    }
+    let mut is_name_gone = false;
+    if let Some(host) = host {
+        request_lookup(builder, host, address.port, Pace::every(UNSETTLED_MS));
+        match fresh_lookup(builder, host, address.port) {
+            Some(lookup) if !lookup.leads_to(address) => is_name_gone = lookup.found.is_none(),
+            _ => return false,
+        }
+    }
+    request_lookup(builder, address.ip, address.port, Pace::every(CALM_MS));
+    let there =
+        fresh_lookup(builder, address.ip, address.port).and_then(|lookup| lookup.found.as_ref()?.there.as_ref());
+    let (Some((_, facts)), Some(member)) = (there, holder.members.get(&holder.counted_at(address))) else {
+        return false;
+    };
+    // While the name of an own member fails, a new pod that replicates from the group goes on record in its place.
+    let is_obsolete =
+        member.quarantine.is_some() || member.run_id.as_ref() != Some(&facts.run_id) || is_own && is_name_gone;
+    is_obsolete && is_our_replica(builder.group, facts)
+}
+
+fn is_our_replica(group: &Group, facts: &Facts) -> bool {
+    let source = group
+        .with_names_found(facts)
+        .map_or(facts.primary, |named| named.primary);
+    let is_in_sync = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
+    facts.role == Role::Replica && (source == Some(group.primary) || is_in_sync)
+}

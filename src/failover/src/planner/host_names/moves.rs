@@ -1,0 +1,211 @@
+//! Decides which named members have moved, and which members lose their addresses to them.
+//!
+//! | the name of a member resolves | at its recorded address | the member |
+//! |---|---|---|
+//! | to another address, where its process answers | anything | moves |
+//! | to another address, where a new process answers | its process answers | stays |
+//! | to another address, where a new process answers | silence, or another process | moves |
+//! | to no usable address | an unrelated process | loses its address |
+//!
+//! The member that has the new address on record yields it, unless its own name still resolves there: then one of the two answers is stale.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Facts, Group, Member, Membership, Role, Verdict};
+use cfgserver_state::{Command, NAMES_LEVEL, Relocation, State};
+
+use super::{Lookup, Pace, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::of_group_lineage;
+use crate::planner::safety::stranger::{self, Occupant};
+
+/// The record that has an address.
+pub enum Holder<'a> {
+    /// A member of this group.
+    Group(&'a Group),
+    /// An instance that joins or has left a group by plan.
+    Outsider(&'a Membership),
+}
+
+impl<'a> Holder<'a> {
+    pub(crate) fn of(state: &'a State, address: Address) -> Option<Self> {
+        match state.group_at(address) {
+            Some(group) => Some(Self::Group(group)),
+            None => Some(Self::Outsider(state.membership(state.outsider(address)?)?)),
+        }
+    }
+}
+
+/// Whether a member can have the address that its name resolves to.
+enum Claim<'a> {
+    Free,
+    /// A member of this group yields the address; with the lookup of its name, if it has one.
+    Yielded(&'a Group, Option<&'a Lookup>),
+    /// The name of the holder is being looked up.
+    Pending,
+    Refused,
+}
+
+type Moves = BTreeMap<Address, Option<Address>>;
+
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    let (mut moves, mut yielded, mut is_pending) = (Moves::new(), Vec::new(), false);
+    for (address, host) in &group.hosts {
+        let (Some(member), Some(lookup)) = (group.members.get(address), fresh_lookup(builder, host, address.port))
+        else {
+            continue;
+        };
+        let found = destination(builder, *address, member, lookup).filter(|(to, _)| !is_claimed(&moves, *to));
+        match found.map(|(to, facts)| (*to, claim(builder, *address, *to, facts))) {
+            Some((to, Claim::Free)) => _ = moves.insert(*address, Some(to)),
+            Some((to, Claim::Yielded(holder, lookup))) => {
+                moves.insert(*address, Some(to));
+                yielded.push((holder, to, lookup));
+            }
+            Some((_, Claim::Pending)) => is_pending = true,
+            _ if is_displaced(builder, *address, member, lookup) => _ = moves.insert(*address, None),
+            _ => {}
+        }
+    }
+    if moves.is_empty() || is_pending {
+        return;
+    }
+    if !builder.scene.elsewhere.has_level(NAMES_LEVEL) {
+        return readdress(builder, &moves);
+    }
+    let mut vacated: Vec<Address> = moves
+        .keys()
+        .copied()
+        .filter(|from| !is_claimed(&moves, *from))
+        .collect();
+    let mut groups = BTreeMap::from([(group.id, relocation(group, moves))]);
+    for (holder, address, lookup) in yielded {
+        // A member of another group takes part in a swap. Any other move of it is for its own group to check.
+        let is_its = |to: &Address| to.port == address.port && lookup.is_some_and(|lookup| lookup.leads_to(*to));
+        let swap = vacated.iter().position(is_its).filter(|_| holder.id != group.id);
+        let theirs = groups
+            .entry(holder.id)
+            .or_insert_with(|| relocation(holder, Moves::new()));
+        theirs.moves.entry(address).or_insert(swap.map(|at| vacated.remove(at)));
+    }
+    builder.propose(Command::Relocate {
+        groups: groups.into_values().collect(),
+    });
+}
+
+pub(super) fn relocation(group: &Group, moves: Moves) -> Relocation {
+    let (group, on) = (group.id, group.version);
+    Relocation { group, on, moves }
+}
+
+fn is_claimed(moves: &Moves, address: Address) -> bool {
+    moves.values().any(|to| *to == Some(address))
+}
+
+/// The new address of a member with the process there, if it has moved.
+fn destination<'a>(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    member: &Member,
+    lookup: &'a Lookup,
+) -> Option<&'a (Address, Facts)> {
+    let there = lookup
+        .found
+        .as_ref()
+        .filter(|_| !lookup.leads_to(address))?
+        .there
+        .as_ref()?;
+    let named = builder.group.with_names_found(&there.1);
+    let facts = named.as_ref().unwrap_or(&there.1);
+    let is_same_process = member.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_drawn();
+    // A replica moves in any case, and is quarantined there with advice for operators. Clients would follow the primary at once.
+    let is_suspect = address == builder.group.primary
+        && (stranger::why_no_orders(builder.scene, address, member, facts).is_some()
+            || Occupant::of(builder.scene, builder.group.primary, member, facts).is_unrelated_primary());
+    let is_ours = !is_suspect && !is_of_another_group(builder, member, facts);
+    (is_ours && (is_same_process || is_gone(builder, address, member))).then_some(there)
+}
+
+/// Whether the recorded process is gone from the address.
+fn is_gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+    let Some(seen) = builder.sighting(address) else {
+        return address.is_placeholder();
+    };
+    let was_tried = seen.verdict != Verdict::Unknown || builder.now.since(seen.watched_since) >= SILENT_MS;
+    let is_other = |facts: &Facts| member.run_id.as_ref() != Some(&facts.run_id);
+    let is_lost = address.is_placeholder() || was_tried && !answers(builder, address);
+    is_lost || seen.verdict.is_down() || seen.facts.as_deref().is_some_and(is_other)
+}
+
+fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+    let (id, elsewhere) = (builder.group.id, builder.scene.elsewhere);
+    let mut replids = facts.lineage.iter().flat_map(|lineage| lineage.ids());
+    let has_their_data = replids.any(|replid| elsewhere.replid(id, replid).is_some());
+    elsewhere.run_id(id, &facts.run_id).is_some() || has_their_data && !of_group_lineage(builder.group, member, facts)
+}
+
+/// Whether an unrelated process has the address of a member, and the name does not resolve there.
+fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lookup: &Lookup) -> bool {
+    let Some((facts, _)) = builder.facts(address).filter(|_| builder.is_connected(address)) else {
+        return false;
+    };
+    let is_new = member.was_restarted(&facts) && lookup.is_about(&facts);
+    if !is_new || lookup.leads_to(address) || of_group_lineage(builder.group, member, &facts) {
+        return false;
+    }
+    match lookup.found {
+        Some(_) => true,
+        // A failure of the resolver must not depose a primary that has restarted from its append-only file.
+        None if address == builder.group.primary => is_of_another_group(builder, member, &facts),
+        None => !is_attached(builder, address, &facts),
+    }
+}
+
+/// Decides whether the member at `from` can move to `to`, where the process with these facts answers.
+fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &Facts) -> Claim<'a> {
+    let holder = match builder.scene.elsewhere.holder(to) {
+        None => return Claim::Free,
+        Some(Holder::Group(holder)) => holder,
+        Some(Holder::Outsider(membership)) => {
+            let former = membership.left.get(&to);
+            let is_gone = former.is_some_and(|former| former.run_id.as_ref() != Some(&facts.run_id));
+            return if is_gone { Claim::Free } else { Claim::Refused };
+        }
+    };
+    let host = holder.hosts.get(&to);
+    let recorded = holder.members.get(&to).and_then(|member| member.run_id.as_ref());
+    // A primary keeps its process, and does not become a known replica. Other records may have got the process before its name was looked up.
+    let changes_role =
+        to == holder.primary || from == builder.group.primary && facts.role != Role::Primary && host.is_none();
+    if recorded == Some(&facts.run_id) && changes_role {
+        return Claim::Refused;
+    }
+    let Some(host) = host else {
+        return Claim::Yielded(holder, None);
+    };
+    request_lookup(builder, host, to.port, Pace::every(UNSETTLED_MS));
+    match fresh_lookup(builder, host, to.port) {
+        None => Claim::Pending,
+        Some(lookup) if lookup.leads_to(to) => Claim::Refused,
+        lookup => Claim::Yielded(holder, lookup),
+    }
+}
+
+/// While nodes of an earlier version are in the cluster, members move one at a time, to free addresses, and outside failovers.
+fn readdress(builder: &mut PlanBuilder<'_>, moves: &Moves) {
+    let group = builder.group;
+    let is_free = |(from, to): &(Address, Address)| {
+        let is_own =
+            group.hosts.contains_key(to) || group.members.contains_key(to) && [*from, *to].contains(&group.primary);
+        !is_own && builder.scene.elsewhere.address(group.id, *to).is_none()
+    };
+    let first = moves
+        .iter()
+        .filter_map(|(from, to)| Some((*from, (*to)?)))
+        .find(is_free);
+    if let Some((from, to)) = first.filter(|_| group.failover.is_none()) {
+        let (group, on) = builder.target();
+        builder.propose(Command::Readdress { group, on, from, to });
+    }
+}

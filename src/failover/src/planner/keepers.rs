@@ -1,0 +1,220 @@
+//! Keepers: replicas that get their data from another region follow the keeper there. It still has what they have missed when the
+//! primary has long forgotten it.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Age, Facts, Instant};
+
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::sources::{Source, may_copy_primary, order_to_copy};
+use crate::planner::{Scene, maintenance};
+
+/// How long a replica may be without a link to its keeper. After a cut it goes on there, where the primary has forgotten the rest.
+pub(super) const UNLINKED_MS: Age = 15_000;
+/// A replica that could not connect to its keeper gets its data from the primary for so long: a firewall may be in the way, and
+/// each try can cost it a copy of all data.
+const REFUSED_MS: Age = 3_600_000;
+/// The order shows its effect within this time.
+const RETRY_MS: Age = 5_000;
+
+/// The replicas that have been without a link to their keeper for too long, while that is well. `since` says when it was lost.
+pub(super) fn refused(
+    scene: &Scene<'_>,
+    since: &BTreeMap<Address, Instant>,
+    now: Instant,
+) -> impl Iterator<Item = Address> {
+    let is_refused = move |(address, since): &(&Address, &Instant)| {
+        let facts = scene.sightings.get(address).and_then(|seen| seen.facts.as_ref());
+        now.since(**since) >= UNLINKED_MS && facts.is_some_and(|facts| scene.group.follows_keeper(facts))
+    };
+    since.iter().filter(is_refused).map(|(address, _)| *address)
+}
+
+/// Whether a replica is told to copy a keeper that passes nothing on to the group any more: the link may well be up.
+fn follows_former(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+    let source = builder.group.source_outside(facts);
+    source.is_some_and(|source| builder.scene.elsewhere.is_keeper(source))
+}
+
+/// Sends replicas to the keeper of their region, and away from one that passes nothing on any more. While automatic failover is off,
+/// only the latter: without a source, they would not count for the writes of the primary either.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    if !builder.sees_up(group.primary) {
+        return;
+    }
+    let is_off = maintenance::is_on(builder.scene);
+    let replicas = group.replicas().filter(|(_, member)| member.quarantine.is_none());
+    for (address, member) in replicas {
+        let Some((facts, facts_at)) = builder.facts(*address).filter(|_| builder.takes_orders(*address)) else {
+            continue;
+        };
+        let is_recent = |at, ms| builder.now.since(at) < ms;
+        let last = builder.memory.orders.get(address);
+        let is_left_over = follows_former(builder, &facts) && !facts.is_copying();
+        let source = match Source::of(builder.scene, *address) {
+            Source::Keeper(keeper) if !is_off => {
+                let refused = builder.memory.keeper_refused_at.get(address);
+                let follows_primary = facts.primary == Some(group.primary) && !group.follows_keeper(&facts);
+                let is_free = is_left_over || facts.is_receiving() && follows_primary;
+                if !is_free || refused.is_some_and(|at| is_recent(*at, REFUSED_MS)) {
+                    continue;
+                }
+                keeper
+            }
+            Source::Keeper(_) | Source::Primary if is_left_over => group.primary,
+            _ => continue,
+        };
+        if member.run_id.as_ref() != Some(&facts.run_id) || builder.orders(*address) {
+            continue;
+        }
+        if let Some(last) = last {
+            // After a switch, the keeper may not have found the new primary yet, and would pass on a copy of all data.
+            let is_same = last.order == builder.follow(source, false);
+            let is_early = is_recent(last.at, RETRY_MS) && (is_same || !is_left_over);
+            if last.answer.is_none() || is_early {
+                builder.wake_by(last.at.plus(RETRY_MS).max(builder.now.plus(1)));
+                continue;
+            }
+        }
+        // What a keeper passes on is that of the primary.
+        if may_copy_primary(builder, (&facts, facts_at), Instant(0)) {
+            order_to_copy(builder, (*address, &facts.run_id), source, false);
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Automatic, Role};
+
+    use super::*;
+    use crate::planner::memory::OrderMemory;
+    use crate::planner::testing::scene;
+    use crate::planner::{Action, Elsewhere, Memory, Order};
+
+    const NOW: Instant = Instant(100_000);
+    const PRIMARY: Address = ADDRESSES[0];
+    const ABROAD: Address = ADDRESSES[1];
+    const KEEPER: Address = Address {
+        port: 6_390,
+        ..ADDRESSES[2]
+    };
+
+    struct Regions(&'static str);
+
+    impl Elsewhere for Regions {
+        fn region(&self, address: Address) -> &str {
+            if address == ABROAD { self.0 } else { "bj" }
+        }
+
+        fn is_keeper(&self, address: Address) -> bool {
+            address == KEEPER
+        }
+    }
+
+    #[test]
+    fn a_replica_that_cannot_connect_to_the_keeper_is_left_alone_for_long() {
+        let mut group = group();
+        group.members.insert(ABROAD, member("b"));
+        group.keeper = Some(KEEPER);
+        let mut replica = facts("b", Role::Replica);
+        (replica.primary, replica.primary_link_up) = (Some(KEEPER), false);
+        (replica.primary_host, replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
+        let sightings = BTreeMap::from([(ABROAD, seen_up(replica, NOW))]);
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            elsewhere: &Regions("nj"),
+            ..scene()
+        };
+        let refused = |ms| refused(&scene, &[(ABROAD, NOW.minus(ms))].into(), NOW).count();
+        assert_eq!((refused(UNLINKED_MS - 1), refused(UNLINKED_MS)), (0, 1));
+    }
+
+    /// The instance that a replica in `region` is told to follow.
+    fn ordered(region: &'static str, keeper: Option<Address>, change: fn(&mut Facts)) -> Option<Address> {
+        ordered_while(Automatic::On, region, keeper, change)
+    }
+
+    fn ordered_while(
+        automatic: Automatic,
+        region: &'static str,
+        keeper: Option<Address>,
+        change: fn(&mut Facts),
+    ) -> Option<Address> {
+        let mut group = group();
+        group.config.automatic = automatic;
+        group.members.insert(ABROAD, member("b"));
+        group.keeper = keeper;
+        let mut replica = facts("b", Role::Replica);
+        (replica.primary, replica.primary_host) = (Some(PRIMARY), PRIMARY.ip.to_string());
+        change(&mut replica);
+        let mut memory = Memory::new(Instant(0));
+        memory.info_read(ABROAD, Ok(replica.clone()), NOW);
+        let last = OrderMemory {
+            order: Order::Follow {
+                primary: KEEPER,
+                host: None,
+                disconnect_clients: false,
+            },
+            at: Instant(0),
+            epoch: None,
+            answer: Some(Ok(None)),
+        };
+        memory.orders.insert(ABROAD, last);
+        let sightings = BTreeMap::from([
+            (PRIMARY, seen_up(facts("a", Role::Primary), NOW)),
+            (ABROAD, seen_up(replica, NOW)),
+        ]);
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            elsewhere: &Regions(region),
+            ..scene()
+        };
+        let mut builder = PlanBuilder::new(&scene, &memory, NOW);
+        plan(&mut builder);
+        let order = |action| match action {
+            Action::Order {
+                order: Order::Follow { primary, .. },
+                ..
+            } => Some(primary),
+            _ => None,
+        };
+        builder.finish().actions.into_iter().find_map(order)
+    }
+
+    #[test]
+    fn a_replica_in_another_region_follows_the_keeper() {
+        assert_eq!(ordered("nj", Some(KEEPER), |_| {}), Some(KEEPER));
+        assert_eq!(ordered("nj", None, |_| {}), None);
+        assert_eq!(ordered("bj", Some(KEEPER), |_| {}), None, "it is beside the primary");
+        let copying = |facts: &mut Facts| facts.sync_in_progress = true;
+        assert_eq!(ordered("nj", Some(KEEPER), copying), None, "its copy would begin anew");
+        let follows = |facts: &mut Facts| {
+            facts.primary = Some(KEEPER);
+            (facts.primary_host, facts.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
+        };
+        assert_eq!(ordered("nj", Some(KEEPER), follows), None, "it does already");
+        assert_eq!(
+            ordered("nj", None, follows),
+            Some(PRIMARY),
+            "the keeper is none any more"
+        );
+        let off = |keeper, change| ordered_while(Automatic::Off, "nj", keeper, change);
+        assert_eq!(
+            off(None, follows),
+            Some(PRIMARY),
+            "the primary may need it for its writes"
+        );
+        assert_eq!(off(Some(KEEPER), follows), None);
+        assert_eq!(
+            off(Some(KEEPER), |_| {}),
+            None,
+            "nothing else changes while failover is off"
+        );
+    }
+}

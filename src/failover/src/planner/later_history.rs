@@ -1,0 +1,135 @@
+//! After a restore, the primary may be back with an old snapshot, or empty, while its replica has a history that began after the backup.
+//! Only copies of the history on record are compared with such a primary, and the replica would be overwritten within seconds. So its
+//! history goes on record first.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Facts, Member, Role};
+use cfgserver_state::Command;
+
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{evidence, same_replid};
+
+/// Records the history that the primary had before its restart, by the replica with most of it.
+pub(super) fn record(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Command> {
+    let group = builder.group;
+    let recorded = group.primary_member()?;
+    if primary.role != Role::Primary || !recorded.was_restarted(primary) {
+        return None;
+    }
+    let copies = group.replicas().filter_map(|(address, member)| {
+        let facts = has_lost_primary(builder, *address, member)?;
+        Some((*address, member, facts))
+    });
+    let (address, member, facts) = copies.max_by_key(|(_, _, facts)| facts.data_offset())?;
+    let its = facts.lineage.as_ref()?;
+    let known = [
+        group.primary_lineage(),
+        member.lineage.as_ref().filter(|_| member.synced),
+        primary.lineage.as_ref(),
+    ];
+    if group.histories.contains(&its.replid) || known.into_iter().any(|known| same_replid(known, Some(its))) {
+        return None;
+    }
+    let former = Member {
+        lineage: Some(its.clone()),
+        non_empty: true,
+        ..recorded.clone()
+    };
+    let copy = Member {
+        run_id: Some(facts.run_id.clone()),
+        lineage: Some(its.clone()),
+        synced: true,
+        non_empty: true,
+        old: None,
+        ..member.clone()
+    };
+    let members = [(group.primary, former), (address, copy)].into();
+    let (group, on) = builder.target();
+    Some(Command::Learn { group, on, members })
+}
+
+/// INFO of a replica that has keys, was in sync with a process at the address of the primary, and has lost it. The source of a replica
+/// behind a keeper may have been another primary, which still runs.
+fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<Facts>> {
+    let group = builder.group;
+    let (facts, _) = builder.facts(address).filter(|_| builder.sees_up(address))?;
+    let follows = facts.role == Role::Replica && facts.primary == Some(group.primary);
+    let has_lost_it = !facts.primary_link_up && facts.primary_link_down_ms.is_some();
+    let is_ours =
+        member.quarantine.is_none() && evidence(group, builder.scene.elsewhere, address, member, &facts).is_none();
+    (follows && has_lost_it && is_ours && facts.keys > 0 && !facts.loading).then_some(facts)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Instant, Lineage};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{Action, Memory, Scene, plan};
+
+    const NOW: Instant = Instant(1_000_000);
+
+    /// Whether the planner promotes the replica of a restored group, whose primary is back with a snapshot from before the backup.
+    fn is_promoted(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
+        let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("copied again", Role::Replica));
+        (primary.primary_offset, primary.second_offset) = (50, 51);
+        let lineage = |replid: &str, replid2: Option<&str>| Lineage {
+            replid: replid.into(),
+            replid2: replid2.map(Into::into),
+        };
+        (primary.lineage, replica.lineage) = (Some(lineage("fresh", Some("data"))), Some(lineage("later", None)));
+        (replica.primary_link_up, replica.primary_link_down_ms) = (false, Some(6_000));
+        let (mut group, mut known) = (group(), member("b"));
+        change(&mut primary, &mut replica, &mut known);
+        group.unproven = true;
+        group.members.insert(ADDRESSES[1], known);
+        let seen = ADDRESSES
+            .into_iter()
+            .zip([primary, replica].map(|facts| seen_up(facts, NOW)));
+        let (sightings, mut memory) = (BTreeMap::from_iter(seen), Memory::new(NOW));
+        for _ in 0..5 {
+            let scene = Scene {
+                group: &group,
+                sightings: &sightings,
+                ..scene()
+            };
+            memory.observe(&scene, NOW);
+            for action in plan(&scene, &memory, NOW).actions {
+                match action {
+                    Action::Propose(Command::Learn { members, .. }) => group.members.extend(members),
+                    Action::Propose(Command::Prove { .. }) => group.unproven = false,
+                    Action::Propose(Command::OpenFailover { candidate, .. }) => return candidate == ADDRESSES[1],
+                    _ => {}
+                }
+            }
+        }
+        false
+    }
+
+    #[test]
+    fn a_replica_with_a_history_from_after_the_backup_replaces_a_primary_that_is_back_with_less() {
+        assert!(is_promoted(|_, _, _| {}));
+        assert!(is_promoted(|primary, _, _| primary.keys = 0), "it is back empty");
+        let seen_during_the_outage = |_: &mut Facts, replica: &mut Facts, known: &mut Member| {
+            (known.run_id, known.lineage, known.synced) =
+                (Some(replica.run_id.clone()), replica.lineage.clone(), false);
+        };
+        assert!(is_promoted(seen_during_the_outage));
+    }
+
+    #[test]
+    fn a_primary_stays_if_the_replica_has_less_or_data_of_unknown_origin() {
+        assert!(!is_promoted(|_, replica, _| (
+            replica.replica_offset,
+            replica.primary_offset
+        ) = (40, 40)));
+        assert!(!is_promoted(|_, replica, _| replica.primary = Some(ADDRESSES[2])));
+        assert!(!is_promoted(|_, replica, _| replica.primary_link_down_ms = None));
+    }
+}

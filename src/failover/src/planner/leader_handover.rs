@@ -1,0 +1,172 @@
+//! *Leadership follows reach*: a leader that reaches no candidate hands leadership to a node that reaches one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Age, Instant, NodeId};
+
+use crate::planner::candidates::selection::Selection;
+use crate::planner::candidates::unfit::Unfit;
+use crate::planner::plan_builder::PlanBuilder;
+
+/// How long a leader keeps leadership before it may hand it over, so that leadership does not travel in circles.
+const COOL_DOWN_MS: Age = 5_000;
+/// How long an alarm must last before reports of other nodes about candidates count: when a host dies with all its
+/// instances, not all nodes notice at the same time.
+const SETTLE_MS: Age = 1_000;
+
+/// Whether another node should lead.
+pub(super) enum Handover {
+    /// No other node reaches a candidate.
+    None,
+    /// Another node does, but not before this time: leadership moved, or the alarm began, too recently.
+    NotBefore(Instant),
+    /// This node should lead.
+    Node(NodeId),
+}
+
+/// The node that would promote most of the replicas that this node does not reach. Called when this node has no
+/// candidate. Seeing a replica Up is not enough: the other node may find it unfit for another reason, and would hand
+/// leadership back.
+pub(super) fn node_with_candidates(builder: &PlanBuilder<'_>, selection: &Selection) -> Handover {
+    let unreached = |unfit: &Unfit| {
+        matches!(
+            unfit,
+            Unfit::Down
+                | Unfit::Locked
+                | Unfit::Unseen
+                | Unfit::Disconnected
+                | Unfit::Silent
+                | Unfit::NoInfo
+                | Unfit::InfoTooOld
+        )
+    };
+    let wanted: Vec<Address> = selection
+        .unfit
+        .iter()
+        .filter(|(address, unfit)| unreached(unfit) && on_record(builder, **address))
+        .map(|(address, _)| *address)
+        .collect();
+    let settled = builder
+        .memory
+        .alarm_at
+        .unwrap_or(builder.memory.took_over_at)
+        .plus(SETTLE_MS);
+    match node_with_most(builder, &builder.scene.tally.fit, &wanted) {
+        Handover::Node(_) if builder.now < settled => Handover::NotBefore(settled),
+        handover => handover,
+    }
+}
+
+/// The node that reaches the committed candidate.
+pub(super) fn node_for_candidate(builder: &PlanBuilder<'_>, candidate: Address) -> Handover {
+    node_with_most(builder, &builder.scene.tally.reach, &[candidate])
+}
+
+/// Whether the record of a replica allows its promotion.
+fn on_record(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let member = builder.group.members.get(&address);
+    member.is_some_and(|member| member.synced && member.quarantine.is_none())
+}
+
+/// The other node that reports most of the `wanted` replicas.
+fn node_with_most(
+    builder: &PlanBuilder<'_>,
+    reported: &BTreeMap<NodeId, BTreeSet<Address>>,
+    wanted: &[Address],
+) -> Handover {
+    let own = builder.scene.node;
+    let has = |node: &NodeId| {
+        let reported = reported.get(node);
+        reported.map_or(0, |reported| {
+            wanted.iter().filter(|address| reported.contains(address)).count()
+        })
+    };
+    let peers = reported.keys().filter(|node| **node != own);
+    let Some(best) = peers.max_by_key(|node| (has(node), std::cmp::Reverse(**node))) else {
+        return Handover::None;
+    };
+    if has(best) == 0 {
+        return Handover::None;
+    }
+    let since = builder
+        .memory
+        .offered_at
+        .unwrap_or_default()
+        .max(builder.memory.took_over_at);
+    let cool_down_ms = if defects::is_on(Mutation::NoCoolDown) {
+        0
+    } else {
+        COOL_DOWN_MS
+    };
+    let due = since.plus(cool_down_ms);
+    if builder.now < due {
+        Handover::NotBefore(due)
+    } else {
+        Handover::Node(*best)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, group, member};
+
+    use super::*;
+    use crate::detection::Tally;
+    use crate::planner::testing::scene;
+    use crate::planner::{Memory, Scene};
+
+    const TOOK_OVER: Instant = Instant(1_000_000);
+
+    /// Which node should lead when node 2 reaches the candidate and node 1, the leader, does not.
+    fn handover(memory: &Memory, now: Instant) -> Handover {
+        let (group, sightings) = (group(), BTreeMap::new());
+        let mut tally = Tally::default();
+        tally.reach.insert(2, [ADDRESSES[1]].into());
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            tally: &tally,
+            ..scene()
+        };
+        node_for_candidate(&PlanBuilder::new(&scene, memory, now), ADDRESSES[1])
+    }
+
+    /// Two nodes that each saw a replica Up, and found the other's unfit, handed leadership back and forth.
+    #[test]
+    fn a_node_that_would_not_promote_the_replicas_it_reaches_does_not_get_leadership() {
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        let selection = Selection {
+            unfit: BTreeMap::from([(ADDRESSES[1], Unfit::Down)]),
+            ..Selection::default()
+        };
+        let handover = |fit: BTreeSet<Address>| {
+            let mut tally = Tally::default();
+            tally.reach.insert(2, [ADDRESSES[1]].into());
+            tally.fit.insert(2, fit);
+            let scene = Scene {
+                group: &group,
+                tally: &tally,
+                ..scene()
+            };
+            let memory = Memory::new(TOOK_OVER);
+            node_with_candidates(&PlanBuilder::new(&scene, &memory, TOOK_OVER.plus(60_000)), &selection)
+        };
+        assert!(matches!(handover([ADDRESSES[1]].into()), Handover::Node(2)));
+        assert!(matches!(handover(BTreeSet::new()), Handover::None));
+    }
+
+    #[test]
+    fn the_cool_down_begins_anew_when_leadership_was_offered_for_any_group() {
+        let mut memory = Memory::new(TOOK_OVER);
+        let due = TOOK_OVER.plus(COOL_DOWN_MS);
+        assert!(matches!(handover(&memory, TOOK_OVER), Handover::NotBefore(at) if at == due));
+        assert!(matches!(handover(&memory, due), Handover::Node(2)));
+        memory.leadership_offered(due);
+        let again = due.plus(COOL_DOWN_MS);
+        assert!(matches!(handover(&memory, due.plus(1)), Handover::NotBefore(at) if at == again));
+        assert!(matches!(handover(&memory, again), Handover::Node(2)));
+    }
+}

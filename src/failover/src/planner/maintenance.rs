@@ -1,0 +1,60 @@
+//! Maintenance: plans a group while automatic failover is off.
+//!
+//! Detection, votes, events and the recording of members go on, and a failover whose candidate is committed is
+//! finished. Only operators open failovers, and nothing is repaired; only replicas of a keeper that has left the group go back to the
+//! primary. A switch that is made by hand is adopted, so that clients get the new address.
+
+use cfgserver_model::Age;
+
+use crate::planner::candidates::selection::Selection;
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::stages::no_failover;
+use crate::planner::{Scene, adopt, keepers, record_members};
+
+/// How often the wall clock is read again, because it may be corrected before maintenance ends.
+const CLOCK_READ_AGAIN_MS: Age = 10_000;
+
+/// Whether a failover is due, but automatic failover is off. `is_replaceable`: the primary was demoted, or has lost its data.
+pub(super) fn holds_back(scene: &Scene<'_>, is_replaceable: bool) -> bool {
+    is_on(scene) && (scene.outage_agreed() || is_replaceable)
+}
+
+/// Whether automatic failover is off now.
+pub(super) fn is_on(scene: &Scene<'_>) -> bool {
+    scene.group.config.automatic.is_off(scene.times.wall)
+}
+
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    if let Some(left_ms) = builder.group.config.automatic.left_ms(builder.scene.times.wall) {
+        builder.wake_by(builder.now.plus(left_ms.min(CLOCK_READ_AGAIN_MS)));
+    }
+    // The loss of the primary's data is recorded once no replica has it any more.
+    if let Some(since) = builder.memory.emptied_at() {
+        builder.refresh_info_since(since);
+    }
+    if let Some(command) = moved_by_hand(builder) {
+        builder.propose(command);
+        return;
+    }
+    if builder.scene.outage_agreed() {
+        match no_failover::others_may_disagree(builder) {
+            Some(settled) => builder.wake_by(settled),
+            None => no_failover::announce_outage(builder, &Selection::default()),
+        }
+    } else {
+        no_failover::end_outage(builder);
+    }
+    if !builder.proposes() {
+        record_members::plan(builder);
+    }
+    keepers::plan(builder);
+}
+
+/// The command to adopt a switch by hand: the recorded primary has been a replica of a member for a while, and that is
+/// a master.
+fn moved_by_hand(builder: &mut PlanBuilder<'_>) -> Option<cfgserver_state::Command> {
+    match (no_failover::demoted(builder), adopt::followed_by_primary(builder)) {
+        (no_failover::Demoted::Yes, Some(command)) => Some(command),
+        _ => None,
+    }
+}

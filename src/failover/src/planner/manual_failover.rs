@@ -1,0 +1,194 @@
+//! Operators' requests: SENTINEL FAILOVER, and the replicas that SENTINEL RESET forgets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{Address, FailoverKind, Instant, Mode, Role, RunId, Twin};
+use cfgserver_state::{Command, EVIDENCE_LEVEL};
+
+use crate::planner::candidates::selection::{Purpose, judge, select};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::record_members::accept_as_candidate;
+use crate::planner::{Action, Memory, Scene, maintenance};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FailoverOptions {
+    /// COORDINATED: no acknowledged write is lost, or nothing changes.
+    pub coordinated: bool,
+    /// TO: this replica or none.
+    pub to: Option<Address>,
+    /// The replica that becomes the primary of a part of the group. Only planned work splits groups.
+    pub twin: Option<Address>,
+    /// ALLOW-OLD-DATA: also a replica with stale data or none; with TO, any reachable member.
+    pub old_data: bool,
+}
+
+/// Why an operator's failover is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FailoverRefusal {
+    InProgress,
+    /// The group is in mode `observe`.
+    Observing,
+    /// No replica can be promoted; the reason against each.
+    NoGoodReplica(BTreeMap<Address, Arc<str>>),
+    /// COORDINATED: the primary is older than Redis 6.2.
+    OldPrimary,
+    /// COORDINATED: the primary cannot step down, for this reason.
+    NoGoodPrimary(&'static str),
+    /// TO: the group has no such instance.
+    NoSuchReplica,
+    IsPrimary,
+}
+
+/// Plans commit 1 of an operator's failover, and opens the connections for its orders. Votes and the brake on flapping
+/// do not hold it back. If the candidate has to be recorded first, that is the only action, and the request must be planned again.
+pub fn plan_manual_failover(
+    scene: &Scene<'_>,
+    memory: &Memory,
+    options: FailoverOptions,
+    now: Instant,
+) -> Result<Vec<Action>, FailoverRefusal> {
+    if options.coordinated {
+        check_primary(scene, memory, now)?;
+    }
+    let primary = memory.newest_facts(scene, scene.group.primary);
+    let reinstates = options.to == Some(scene.group.primary);
+    let is_demoted = primary.is_some_and(|(facts, _)| facts.role == Role::Replica);
+    // Earlier releases accept the recorded primary as the candidate of an automatic failover only.
+    let as_automatic = reinstates && !scene.elsewhere.has_level(EVIDENCE_LEVEL);
+    if reinstates && !(options.old_data && is_demoted) || as_automatic && maintenance::is_on(scene) {
+        return Err(FailoverRefusal::IsPrimary);
+    }
+    if options.to.is_some_and(|to| !scene.group.members.contains_key(&to)) {
+        return Err(FailoverRefusal::NoSuchReplica);
+    }
+    if scene.group.failover.is_some() {
+        return Err(FailoverRefusal::InProgress);
+    }
+    if scene.group.config.mode == Mode::Observe {
+        return Err(FailoverRefusal::Observing);
+    }
+    let (candidate, run_id) = choose(scene, memory, options, now)?;
+    if let Some(command) = accept_as_candidate(&PlanBuilder::new(scene, memory, now), candidate) {
+        return Ok(vec![Action::Propose(command)]);
+    }
+    let mut actions: Vec<Action> = [candidate, scene.group.primary]
+        .into_iter()
+        .filter(|address| memory.lacks_link(*address, now))
+        .map(Action::OpenLink)
+        .collect();
+    if let Some(twin) = options.twin {
+        let twin = Twin {
+            address: twin,
+            run_id: fit(scene, memory, Purpose::Twin, twin, now)?,
+        };
+        actions.extend(
+            memory
+                .lacks_link(twin.address, now)
+                .then_some(Action::OpenLink(twin.address)),
+        );
+        actions.push(Action::Propose(Command::OpenSplit {
+            group: scene.group.id,
+            on: scene.group.version,
+            candidate,
+            run_id,
+            twin,
+        }));
+        return Ok(actions);
+    }
+    actions.push(Action::Propose(Command::OpenFailover {
+        group: scene.group.id,
+        on: scene.group.version,
+        kind: if options.coordinated {
+            FailoverKind::Coordinated
+        } else if as_automatic {
+            FailoverKind::Automatic
+        } else {
+            FailoverKind::Operator
+        },
+        votes: scene.tally.down,
+        silent_ms: None,
+        candidate,
+        run_id,
+    }));
+    Ok(actions)
+}
+
+fn choose(
+    scene: &Scene<'_>,
+    memory: &Memory,
+    options: FailoverOptions,
+    now: Instant,
+) -> Result<(Address, RunId), FailoverRefusal> {
+    // Votes below the quorum do not count as an outage here: INFO is not read more often for them, and would be too
+    // old.
+    let own = scene.sightings.get(&scene.group.primary);
+    let down = scene.outage_agreed() || own.is_some_and(|own| own.verdict.is_down());
+    let purpose = match down {
+        _ if options.coordinated => Purpose::Coordinated,
+        _ if options.old_data && options.to.is_some() => Purpose::Override,
+        _ if options.old_data => Purpose::OldData,
+        true => Purpose::Forced,
+        false => Purpose::Planned,
+    };
+    let Some(to) = options.to else {
+        let selection = select(scene, memory, purpose, now);
+        let reasons = selection.reasons();
+        return selection.chosen.ok_or(FailoverRefusal::NoGoodReplica(reasons));
+    };
+    Ok((to, fit(scene, memory, purpose, to, now)?))
+}
+
+/// The process at an address, if it can be promoted.
+fn fit(
+    scene: &Scene<'_>,
+    memory: &Memory,
+    purpose: Purpose,
+    to: Address,
+    now: Instant,
+) -> Result<RunId, FailoverRefusal> {
+    judge(scene, memory, purpose, to, now)
+        .map_err(|unfit| FailoverRefusal::NoGoodReplica(BTreeMap::from([(to, unfit.to_string().into())])))
+}
+
+/// Checks that the primary can step down. Before Redis 6.2 it cannot: CLIENT PAUSE holds back every request there, also
+/// the order to step down, and releases waiting writes before it.
+fn check_primary(scene: &Scene<'_>, memory: &Memory, now: Instant) -> Result<(), FailoverRefusal> {
+    let primary = scene.group.primary;
+    let there = scene.takes_orders(primary, now);
+    let Some((facts, _)) = memory.newest_facts(scene, primary).filter(|_| there) else {
+        return Err(FailoverRefusal::NoGoodPrimary("the leader does not reach it"));
+    };
+    if !facts.release.pauses_writes() {
+        return Err(FailoverRefusal::OldPrimary);
+    }
+    let known = scene.group.primary_member().and_then(|member| member.run_id.as_ref());
+    if facts.role != Role::Primary || known != Some(&facts.run_id) {
+        return Err(FailoverRefusal::NoGoodPrimary("it was restarted or is not a master"));
+    }
+    if facts.loading {
+        return Err(FailoverRefusal::NoGoodPrimary("it is loading its data"));
+    }
+    if facts.failing_over == Some(true) {
+        return Err(FailoverRefusal::NoGoodPrimary("its own FAILOVER is in progress"));
+    }
+    if facts.primary_offset == 0 && !facts.run_id.is_drawn() {
+        // Dragonfly reports no offset: every replica would seem to have all data.
+        return Err(FailoverRefusal::NoGoodPrimary(
+            "it reports no replication offset: use FAILOVER without COORDINATED",
+        ));
+    }
+    Ok(())
+}
+
+/// The replicas that SENTINEL RESET forgets: Down for this node and out of reach of orders, or quarantined.
+pub fn unreachable(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
+    let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
+    let down = |address: &Address| is_down(address) && !scene.takes_orders(*address, now);
+    scene
+        .group
+        .replicas()
+        .filter(|(address, member)| down(address) || member.quarantine.is_some())
+        .map(|(address, _)| *address)
+        .collect()
+}

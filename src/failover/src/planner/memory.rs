@@ -1,0 +1,488 @@
+//! What a leader remembers of one group since it took over: its actions, their results, and since when a condition
+//! holds.
+//!
+//! Volatile: a new leader starts with an empty memory and continues from the committed stage (*the log is enough*). So
+//! nothing here may be needed for safety; it only saves repeated actions.
+
+mod forgotten;
+mod links;
+mod outages;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, Age, Epoch, Facts, Failover, FailoverKind, Fault, Host, Instant, Revision, Role, RunId, Stage, VoteKey,
+};
+use cfgserver_state::Command;
+pub use links::LinkFault;
+
+use crate::planner::host_names::Lookup;
+use crate::planner::safety::returned_primary::Returned;
+use crate::planner::stages::no_failover;
+use crate::planner::{Action, Order, Scene, bridges, keepers, maintenance, repair};
+
+/// What one leader remembers about one group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Memory {
+    /// When this node began to lead, or first saw the group as leader.
+    pub(super) took_over_at: Instant,
+    /// The key of the votes, and since when this leader collects them.
+    pub(super) collected: Option<(VoteKey, Instant)>,
+    /// Since when no majority sees the primary Up.
+    pub(super) undisputed_at: Option<Instant>,
+    /// Since when any node sees the primary Down.
+    pub(super) alarm_at: Option<Instant>,
+    /// Since when enough nodes agree.
+    pub(super) agreed_at: Option<Instant>,
+    /// When the probe was last asked for fresh INFO.
+    pub(super) info_asked_at: Option<Instant>,
+    /// The primary, while it may have less than its replicas.
+    pub(super) returned: Option<Returned>,
+    /// When the primary was lost; kept until the process that is back is on record.
+    pub(super) lost_at: Option<Instant>,
+    /// The primary, and since when it reports `role:slave`.
+    pub(super) demoted: Option<(Address, Instant)>,
+    /// Since when an automatic failover is due, but switched off.
+    held_back_at: Option<Instant>,
+    /// Since when a member is seen with the wrong role or primary.
+    pub(super) wrong_since: BTreeMap<Address, Instant>,
+    /// What this leader did in the open failover.
+    pub(super) attempt: Option<Attempt>,
+    /// The epoch that this leader is opening, or has opened.
+    pub(super) opening: Option<Epoch>,
+    /// The primary whose writes this leader holds back.
+    pub(super) paused: Option<Paused>,
+    pub(super) links: BTreeMap<Address, LinkMemory>,
+    /// The last order to each instance.
+    pub(super) orders: BTreeMap<Address, OrderMemory>,
+    /// When members were last repaired.
+    pub(super) repaired_at: BTreeMap<Address, Instant>,
+    /// When replicas could not connect to their keeper.
+    pub(super) keeper_refused_at: BTreeMap<Address, Instant>,
+    /// When replicas were sent back to the primary, because they could not connect to their bridge.
+    pub(super) bridge_refused_at: BTreeMap<Address, Instant>,
+    /// Members that were seen Down, and since when they are not any more.
+    pub(super) back_at: BTreeMap<Address, Option<Instant>>,
+    /// Candidates that failed, which are left out for a while.
+    pub(super) failed_candidates: BTreeMap<Address, FailedCandidate>,
+    /// The last switch, and when this leader first saw it.
+    pub(super) switch_known: Option<(Revision, Instant)>,
+    pub(super) lookups: BTreeMap<(Host, u16), Lookup>,
+    /// When leadership was last offered to another node.
+    pub(super) offered_at: Option<Instant>,
+    /// The members at the last [`Memory::observe`].
+    members: BTreeSet<Address>,
+    /// The instances that joined or had left by plan then.
+    outsiders: BTreeSet<Address>,
+    /// An INFO from before this moment may still list an instance that was forgotten.
+    pub(super) forgotten_until: Option<Instant>,
+}
+
+/// The stage of the open failover, and when this leader first saw it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Attempt {
+    pub(super) epoch: Epoch,
+    pub(super) promoting: bool,
+    pub(super) entered_at: Instant,
+    /// This leader opened the failover, so it knows whether Promote was sent.
+    pub(super) mine: bool,
+    pub(super) promote_sent: bool,
+    /// `promote_sent` before the last order, in case that turns out not to have been sent.
+    pub(super) sent_before: bool,
+}
+
+/// A primary whose writes are held back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Paused {
+    pub(super) address: Address,
+    pub(super) run_id: RunId,
+    /// Since when this leader holds the writes back; `None` if a former leader may have done so.
+    pub(super) since: Option<Instant>,
+    /// Its replication offset when it confirmed the pause.
+    pub(super) offset: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum LinkMemory {
+    Opening,
+    Open {
+        facts: Arc<Facts>,
+        facts_at: Instant,
+        /// An INFO request is outstanding.
+        reading: bool,
+    },
+    Failed {
+        at: Instant,
+        fault: LinkFault,
+    },
+}
+
+impl LinkMemory {
+    /// Pause before a failed connection is opened again.
+    const RETRY_MS: Age = 100;
+
+    /// When a failed connection is opened again. From then on the failure is too old to say anything about the
+    /// instance.
+    pub(super) fn retry_at(&self) -> Option<Instant> {
+        match self {
+            Self::Failed { at, .. } => Some(at.plus(Self::RETRY_MS)),
+            Self::Opening | Self::Open { .. } => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct OrderMemory {
+    pub(super) order: Order,
+    pub(super) at: Instant,
+    /// The failover of the order; `None` for a repair or the end of a pause.
+    pub(super) epoch: Option<Epoch>,
+    pub(super) answer: Option<Result<Option<Arc<Facts>>, OrderFault>>,
+}
+
+/// Why an order failed, or why its effect is unknown.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OrderFault {
+    /// Another process has the address; nothing was sent.
+    OtherProcess,
+    /// The lease of the leader did not hold, or the order was not valid any more; nothing was sent.
+    LeaseLost,
+    /// The instance refused, with this error.
+    Refused(Arc<str>),
+    Unreachable,
+    /// The connection broke, or no reply came in time: the effect is unknown.
+    Unknown,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FailedCandidate {
+    pub(super) run_id: RunId,
+    pub(super) until: Instant,
+    pub(super) times: u32,
+    pub(super) why: Arc<str>,
+}
+
+impl Memory {
+    /// How long a candidate is left out after its first failure; doubles with each one.
+    const LEFT_OUT_MS: Age = 5_000;
+    /// Most doublings.
+    const LEFT_OUT_DOUBLINGS_MAX: u32 = 6;
+
+    /// Lookups that were not repeated for this long are forgotten.
+    const LOOKUP_MS: Age = 60_000;
+
+    /// The memory of a leader that has just taken over.
+    pub fn new(now: Instant) -> Self {
+        Self {
+            took_over_at: now,
+            ..Self::default()
+        }
+    }
+
+    /// Whether only connections are remembered, which may be closed then.
+    pub fn at_rest(&self) -> bool {
+        let order_under_way = self.orders.values().any(|order| order.answer.is_none());
+        let quiet = self.alarm_at.is_none() && self.attempt.is_none() && self.paused.is_none();
+        quiet && self.wrong_since.is_empty() && self.emptied_at().is_none() && !order_under_way
+    }
+
+    /// Since when a failover is due, but automatic failover is off.
+    pub fn held_back_since(&self) -> Option<Instant> {
+        self.held_back_at
+    }
+
+    /// Records since when conditions hold. Must be called before each plan; repeated calls change nothing.
+    pub fn observe(&mut self, scene: &Scene<'_>, now: Instant) {
+        since(&mut self.undisputed_at, !scene.seen_up_by_majority(), now);
+        since(&mut self.alarm_at, scene.alarm(), now);
+        since(&mut self.agreed_at, scene.outage_agreed(), now);
+        self.observe_primary_data(scene, now);
+        self.observe_loss(scene);
+        self.observe_down(scene, now);
+        let key = scene.group.vote_key();
+        if self.collected.as_ref().is_none_or(|(known, _)| *known != key) {
+            self.collected = Some((key, now));
+        }
+        self.observe_stage(scene, now);
+        let switched = scene.group.switches.last().map(|last| last.revision);
+        if self.switch_known.map(|(revision, _)| revision) != switched {
+            self.switch_known = switched.map(|revision| (revision, now));
+        }
+        self.observe_demotion(scene, now);
+        let demoted = self
+            .demoted
+            .is_some_and(|(_, since)| now.since(since) >= no_failover::DEMOTED_MS);
+        let is_held_back = maintenance::holds_back(scene, demoted || self.emptied_at().is_some());
+        since(&mut self.held_back_at, is_held_back, now);
+        repair::observe(scene, &self.orders, &mut self.wrong_since, now);
+        let refused = keepers::refused(scene, &self.wrong_since, now);
+        self.keeper_refused_at.extend(refused.map(|address| (address, now)));
+        let known = |address: &Address| scene.group.members.contains_key(address);
+        self.observe_forgotten(scene, now);
+        self.links.retain(|address, _| known(address));
+        // A pause of an instance that has left ends by itself.
+        self.paused = self.paused.take().filter(|paused| known(&paused.address));
+        self.orders.retain(|address, _| known(address));
+        self.failed_candidates.retain(|address, _| known(address));
+        // A member that has been the primary since is repaired again without a pause.
+        let is_replica = |address: &Address| known(address) && *address != scene.group.primary;
+        self.repaired_at.retain(|address, _| is_replica(address));
+        self.bridge_refused_at.retain(|address, _| known(address));
+        let recent = |lookup: &Lookup| lookup.under_way || now.since(lookup.asked_at) < Self::LOOKUP_MS;
+        self.lookups.retain(|_, lookup| recent(lookup));
+    }
+
+    /// INFO on the order connection may show the new process first.
+    fn observe_primary_data(&mut self, scene: &Scene<'_>, now: Instant) {
+        let newest = self.newest_facts(scene, scene.group.primary).map(|(facts, _)| facts);
+        let known = self.returned.take();
+        self.returned = newest.and_then(|facts| Returned::observe(known, scene, &facts, now));
+    }
+
+    /// Since when the primary is back without its data.
+    pub(super) fn emptied_at(&self) -> Option<Instant> {
+        let emptied = self.returned.as_ref().filter(|returned| returned.is_emptied);
+        emptied.map(|returned| returned.at)
+    }
+
+    fn observe_demotion(&mut self, scene: &Scene<'_>, now: Instant) {
+        let primary = scene.group.primary;
+        let newest = self.newest_facts(scene, primary);
+        let demoted = newest.is_some_and(|(facts, _)| facts.role == Role::Replica);
+        let known = self.demoted.filter(|(address, _)| *address == primary);
+        self.demoted = demoted.then(|| known.unwrap_or((primary, now)));
+    }
+
+    /// The newest INFO of an instance. A replica that copies a bridge gets as little as that.
+    pub(super) fn newest_facts(&self, scene: &Scene<'_>, address: Address) -> Option<(Arc<Facts>, Instant)> {
+        let (facts, at) = self.own_facts(scene, address)?;
+        let bridge = scene.group.followed_bridge(&facts).filter(|bridge| *bridge != address);
+        let bridge = bridge.and_then(|bridge| self.own_facts(scene, bridge));
+        let facts = match bridge.filter(|(bridge, _)| facts.primary_link_up && bridge.is_cut_off()) {
+            Some((bridge, _)) => Arc::new(Facts {
+                primary_link_up: false,
+                primary_link_down_ms: bridge.primary_link_down_ms,
+                ..Facts::clone(&facts)
+            }),
+            None => facts,
+        };
+        Some((facts, at))
+    }
+
+    /// The newest INFO of an instance, from the probe or from its order connection.
+    fn own_facts(&self, scene: &Scene<'_>, address: Address) -> Option<(Arc<Facts>, Instant)> {
+        let sighting = scene.sightings.get(&address);
+        let probed = sighting.and_then(|sighting| sighting.facts.clone().zip(sighting.facts_at));
+        let read = match self.links.get(&address) {
+            Some(LinkMemory::Open { facts, facts_at, .. }) => Some((facts.clone(), *facts_at)),
+            _ => None,
+        };
+        let newest = match (probed, read) {
+            (Some(probed), Some(read)) => Some(if read.1 > probed.1 { read } else { probed }),
+            (probed, read) => probed.or(read),
+        };
+        let facts_of = |facts: Arc<Facts>| match facts.takes_writes && address == scene.group.primary {
+            true => Arc::new(Facts::clone(&facts).of_primary()),
+            false => facts,
+        };
+        newest.map(|(facts, at)| (scene.with_names_found(facts_of(facts)), at))
+    }
+
+    fn observe_stage(&mut self, scene: &Scene<'_>, now: Instant) {
+        let Some(failover) = &scene.group.failover else {
+            self.attempt = None;
+            return;
+        };
+        let promoting = failover.stage == Stage::Promote;
+        let same = |attempt: &Attempt| attempt.epoch == failover.epoch && attempt.promoting == promoting;
+        if self.attempt.as_ref().is_some_and(same) {
+            return;
+        }
+        let mine = self.opening == Some(failover.epoch);
+        if !mine {
+            self.assume_pause(failover);
+        }
+        self.attempt = Some(Attempt {
+            epoch: failover.epoch,
+            promoting,
+            entered_at: now,
+            mine,
+            promote_sent: false,
+            sent_before: false,
+        });
+    }
+
+    /// Assumes that a former leader paused the old primary of a coordinated failover: the pause must be ended.
+    fn assume_pause(&mut self, failover: &Failover) {
+        if failover.kind != FailoverKind::Coordinated || self.paused.is_some() {
+            return;
+        }
+        self.paused = failover.old_run_id.clone().map(|run_id| Paused {
+            address: failover.old_primary,
+            run_id,
+            since: None,
+            offset: None,
+        });
+    }
+
+    pub fn started(&mut self, scene: &Scene<'_>, action: &Action, now: Instant) {
+        match action {
+            Action::Propose(Command::OpenFailover { .. } | Command::OpenSplit { .. }) => {
+                self.opening = Some(scene.group.epoch + 1)
+            }
+            Action::Propose(Command::AbortFailover { fault, .. }) => self.record_failed_candidate(scene, fault, now),
+            Action::Propose(Command::Repaired { member, .. }) => {
+                self.orders.remove(member);
+                self.repaired_at.insert(*member, now);
+            }
+            Action::Propose(_) => {}
+            Action::OpenLink(address) => {
+                self.links.insert(*address, LinkMemory::Opening);
+            }
+            Action::ReadInfo(address) => {
+                if let Some(LinkMemory::Open { reading, .. }) = self.links.get_mut(address) {
+                    *reading = true;
+                }
+            }
+            Action::Look { host, port, .. } => self.lookup_started(scene, host, *port, now),
+            Action::RefreshInfo => self.info_asked_at = Some(now),
+            Action::HandOver(_) => self.offered_at = Some(now),
+            Action::Order { address, run_id, order } => {
+                if bridges::sends_back(scene, *address, order) {
+                    self.bridge_refused_at.insert(*address, now);
+                }
+                self.ordered(*address, run_id, order, now);
+            }
+        }
+    }
+
+    fn ordered(&mut self, address: Address, run_id: &RunId, order: &Order, now: Instant) {
+        match order {
+            Order::Promote => {
+                if let Some(attempt) = &mut self.attempt {
+                    attempt.sent_before = attempt.promote_sent;
+                    attempt.promote_sent = true;
+                }
+            }
+            Order::Pause { .. } | Order::Yield { .. } => {
+                let entered_at = self.attempt.map_or(now, |attempt| attempt.entered_at);
+                let known = self.paused.as_ref().filter(|paused| paused.address == address);
+                let since = known
+                    .and_then(|paused| paused.since)
+                    .filter(|since| *since >= entered_at);
+                self.paused = Some(Paused {
+                    address,
+                    run_id: run_id.clone(),
+                    since: since.or(Some(now)),
+                    offset: None,
+                });
+            }
+            Order::Follow { .. } | Order::Hold | Order::Unpause | Order::StepDown { .. } | Order::TakeBack => {}
+        }
+        let order = OrderMemory {
+            order: order.clone(),
+            at: now,
+            epoch: self.attempt.map(|attempt| attempt.epoch),
+            answer: None,
+        };
+        self.orders.insert(address, order);
+    }
+
+    /// Records that a proposal failed, or that its result is unknown.
+    pub fn proposal_failed(&mut self) {
+        // If the failover was opened all the same, this leader continues it like a new leader, and does not cancel it.
+        if self.attempt.is_none() {
+            self.opening = None;
+        }
+    }
+
+    /// Records an INFO reply on an order connection, or its failure.
+    pub fn info_read(&mut self, address: Address, result: Result<Facts, LinkFault>, now: Instant) {
+        self.link_opened(address, result, now);
+    }
+
+    /// Records the reply to an order, or its failure.
+    pub fn answered(&mut self, address: Address, result: Result<Option<Facts>, OrderFault>, now: Instant) {
+        let result = result.map(|facts| facts.map(Arc::new));
+        match &result {
+            Ok(Some(facts)) => self.read_after_order(address, facts, now),
+            Ok(None) | Err(OrderFault::OtherProcess | OrderFault::Unknown) => {
+                self.links.remove(&address);
+            }
+            Err(OrderFault::Unreachable) => {
+                let fault = LinkFault::Refused;
+                self.links.insert(address, LinkMemory::Failed { at: now, fault });
+            }
+            Err(OrderFault::LeaseLost | OrderFault::Refused(_)) => {}
+        }
+        let Some(order) = self.orders.get_mut(&address) else {
+            return;
+        };
+        let nothing_sent = matches!(result, Err(OrderFault::OtherProcess | OrderFault::LeaseLost));
+        // The next failover may have paused another primary meanwhile.
+        let of_another = |paused: &Paused| paused.address != address;
+        match (&order.order, nothing_sent) {
+            (Order::Promote, true) => {
+                if let Some(attempt) = &mut self.attempt {
+                    attempt.promote_sent = attempt.sent_before;
+                }
+            }
+            // Also after a failure: the pause ends by itself.
+            (Order::Unpause, _) => self.paused = self.paused.take().filter(of_another),
+            (Order::TakeBack, _) if result.is_ok() => self.paused = self.paused.take().filter(of_another),
+            _ => {}
+        }
+        order.answer = Some(result);
+    }
+
+    fn read_after_order(&mut self, address: Address, facts: &Arc<Facts>, now: Instant) {
+        self.links.insert(
+            address,
+            LinkMemory::Open {
+                facts: facts.clone(),
+                facts_at: now,
+                reading: false,
+            },
+        );
+        let pausing = matches!(self.orders.get(&address), Some(order) if matches!(order.order, Order::Pause { .. }));
+        if let Some(paused) = self
+            .paused
+            .as_mut()
+            .filter(|paused| pausing && paused.address == address)
+        {
+            paused.offset = Some(facts.primary_offset);
+        }
+    }
+
+    fn record_failed_candidate(&mut self, scene: &Scene<'_>, fault: &Fault, now: Instant) {
+        let (Some(failover), Fault::Candidate(_) | Fault::Timeout) = (&scene.group.failover, fault) else {
+            return;
+        };
+        let why: Arc<str> = match fault {
+            Fault::Candidate(text) => text.clone(),
+            _ => "its promotion timed out".into(),
+        };
+        let times = self
+            .failed_candidates
+            .get(&failover.candidate)
+            .map_or(0, |failed| failed.times);
+        let pause_ms = Self::LEFT_OUT_MS << times.min(Self::LEFT_OUT_DOUBLINGS_MAX);
+        let failed = FailedCandidate {
+            run_id: failover.candidate_run_id.clone(),
+            until: now.plus(pause_ms),
+            times: times + 1,
+            why,
+        };
+        self.failed_candidates.insert(failover.candidate, failed);
+    }
+}
+
+/// Sets the time at which a condition began to hold, and clears it when it ends.
+fn since(began: &mut Option<Instant>, lasts: bool, now: Instant) {
+    *began = if lasts { began.or(Some(now)) } else { None };
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,65 @@
+use cfgserver_model::Lineage;
+use cfgserver_model::testing::{ADDRESSES, facts, seen_up};
+
+use super::*;
+use crate::planner::testing::scene;
+
+/// The first order was lost on its way and the second was not sent for want of the lease: the first one may still
+/// take effect, so the failover must not be cancelled.
+#[test]
+fn an_order_that_was_not_sent_does_not_hide_an_earlier_one_that_was() {
+    let now = Instant(1);
+    let mut memory = Memory::new(now);
+    memory.attempt = Some(Attempt {
+        epoch: 1,
+        promoting: true,
+        entered_at: now,
+        mine: true,
+        promote_sent: false,
+        sent_before: false,
+    });
+    let run_id = RunId::new("b");
+    let sent = |memory: &Memory| memory.attempt.unwrap().promote_sent;
+    let give = |memory: &mut Memory, fault| {
+        memory.ordered(ADDRESSES[1], &run_id, &Order::Promote, now);
+        memory.answered(ADDRESSES[1], Err(fault), now);
+    };
+    give(&mut memory, OrderFault::LeaseLost);
+    assert!(!sent(&memory), "nothing was ever sent");
+    give(&mut memory, OrderFault::Unknown);
+    give(&mut memory, OrderFault::LeaseLost);
+    assert!(sent(&memory));
+}
+
+/// The deadline of a coordinated failover counts from the pause.
+#[test]
+fn a_late_answer_to_an_unpause_does_not_hide_the_pause_of_another_primary() {
+    let mut memory = Memory::new(Instant(1));
+    let run_id = RunId::new("a");
+    memory.ordered(ADDRESSES[1], &run_id, &Order::Unpause, Instant(1));
+    memory.ordered(ADDRESSES[0], &run_id, &Order::Pause { ms: 3_000 }, Instant(2));
+    memory.answered(ADDRESSES[1], Err(OrderFault::Unknown), Instant(3));
+    assert_eq!(memory.paused.unwrap().since, Some(Instant(2)));
+}
+
+/// The loss of the data was recorded as normal, because the probe had not connected to the new process yet.
+#[test]
+fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
+    let seen = BTreeMap::from([(ADDRESSES[0], seen_up(facts("a", Role::Primary), Instant(1)))]);
+    let scene = Scene {
+        sightings: &seen,
+        ..scene()
+    };
+    let mut emptied = facts("restarted", Role::Primary);
+    emptied.keys = 0;
+    emptied.lineage = Some(Lineage {
+        replid: "fresh".into(),
+        replid2: None,
+    });
+    let mut memory = Memory::new(Instant(0));
+    memory.observe(&scene, Instant(1));
+    assert_eq!(memory.emptied_at(), None);
+    memory.link_opened(ADDRESSES[0], Ok(emptied), Instant(2));
+    memory.observe(&scene, Instant(2));
+    assert_eq!(memory.emptied_at(), Some(Instant(2)));
+}

@@ -1,0 +1,167 @@
+//! The output of the planner: plans, actions and orders.
+
+use std::fmt;
+
+use cfgserver_model::{Address, Age, Facts, Host, HostName, Instant, NodeId, Role, RunId};
+use cfgserver_state::Command;
+
+/// The next actions for a group, and when to plan again if nothing changes before.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FailoverPlan {
+    /// Actions, in the order in which to start them.
+    pub actions: Vec<Action>,
+    pub wake_at: Option<Instant>,
+    /// An action that must never happen was planned, and left out. This is a defect of the planner, logged as an error.
+    /// The node goes on: the next leader would plan the same.
+    pub defect: Option<String>,
+}
+
+/// An action for the executor of plans.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Propose a command for the log. At most one in a plan, and none while one is outstanding.
+    Propose(Command),
+    /// Send an order, on a connection on which `run_id` was read.
+    Order {
+        address: Address,
+        run_id: RunId,
+        order: Order,
+    },
+    /// Open a connection for orders, and read INFO on it.
+    OpenLink(Address),
+    /// Read INFO again on an open order connection.
+    ReadInfo(Address),
+    /// Resolve a host name. If the result is not the address of the member, also read INFO there. Of an IP address, only read INFO.
+    Look {
+        host: Host,
+        port: u16,
+        /// The recorded address of the member with this name.
+        known: Option<Address>,
+    },
+    /// Request INFO of all members from the probe.
+    RefreshInfo,
+    /// Hand leadership to a node that reaches a candidate.
+    HandOver(NodeId),
+}
+
+/// An order to an instance. Idempotent: sending it twice has the same effect as once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Order {
+    /// Become a master, and close client connections, so that clients look up the primary again.
+    Promote,
+    /// Become a replica.
+    Follow {
+        primary: Address,
+        /// Its host name, if instances get names instead of addresses.
+        host: Option<HostName>,
+        /// Close client connections, so that clients look up the primary again. For an instance that was a master.
+        disconnect_clients: bool,
+    },
+    /// Remain a replica with what it has, and receive nothing more: until the bridge that it is to follow has as much.
+    Hold,
+    /// Hold back writes (`CLIENT PAUSE WRITE`, Redis 6.2 and later).
+    Pause {
+        /// For this long at most.
+        ms: Age,
+    },
+    /// Release the writes.
+    Unpause,
+    /// Become a replica before the candidate is promoted.
+    ///
+    /// A replica of nothing: the candidate, a replica itself, would refuse its PSYNC, and the next attempt comes a second later.
+    /// An attempt in progress could also end with the connections that the promotion closes, and Redis before 7.0 then copies
+    /// all data again. The candidate follows with the next [`Order::Follow`], and only that is written to the configuration file.
+    StepDown { to: Address },
+    /// Hand the role over by Redis's own `FAILOVER` (6.2): it holds back writes and waits for the candidate.
+    Yield {
+        to: Address,
+        /// The host name that the candidate has announced to the primary, which then knows it by no other name.
+        host: Option<HostName>,
+        /// Time limit.
+        ms: Age,
+    },
+    /// Become a master that accepts writes again: undoes `Pause`, `StepDown` and `Yield`.
+    TakeBack,
+}
+
+impl Order {
+    /// Whether the order is planned for instances that are replicas already. Others may have writes that nobody else has.
+    pub fn is_for_replicas(&self) -> bool {
+        let keeps_clients = matches!(self, Self::Follow { disconnect_clients, .. } if !disconnect_clients);
+        keeps_clients || *self == Self::Hold
+    }
+
+    /// Whether INFO shows that the order was carried out. It does not show pauses.
+    pub fn shows_in(&self, facts: &Facts) -> bool {
+        match self {
+            Self::Promote => facts.role == Role::Primary,
+            Self::Follow { primary, host, .. } => {
+                facts.role == Role::Replica && follows(facts, *primary, host.as_ref())
+            }
+            Self::Hold | Self::StepDown { .. } => facts.has_stepped_down(),
+            Self::Yield { to, host, .. } => facts.failing_over == Some(true) || follows(facts, *to, host.as_ref()),
+            Self::Pause { .. } | Self::Unpause | Self::TakeBack => false,
+        }
+    }
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Promote => f.write_str("promote"),
+            Self::Follow {
+                primary,
+                host,
+                disconnect_clients,
+            } => {
+                write!(f, "follow {primary}")?;
+                if let Some(host) = host {
+                    write!(f, " as {host}")?;
+                }
+                f.write_str(if *disconnect_clients {
+                    ", disconnect clients"
+                } else {
+                    ""
+                })
+            }
+            Self::Hold => f.write_str("hold"),
+            Self::Pause { ms } => write!(f, "pause writes {ms} ms"),
+            Self::Unpause => f.write_str("unpause"),
+            Self::StepDown { to } => write!(f, "step down for {to}"),
+            Self::Yield { to, host: None, ms } => write!(f, "fail over to {to} within {ms} ms"),
+            Self::Yield {
+                to,
+                host: Some(host),
+                ms,
+            } => write!(f, "fail over to {to} as {host} within {ms} ms"),
+            Self::TakeBack => f.write_str("take back"),
+        }
+    }
+}
+
+fn follows(facts: &Facts, primary: Address, host: Option<&HostName>) -> bool {
+    let same_host = |host: &HostName| host.as_str().eq_ignore_ascii_case(&facts.primary_host);
+    let by_name = host.is_some_and(same_host) && facts.primary_port == primary.port;
+    // The primary behind a keeper stands for that in `primary`.
+    by_name || facts.is_set_to_follow(primary) || facts.primary == Some(primary)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failover_of_redis_itself_is_recognised_by_its_state_or_by_the_host_name() {
+        let order = Order::Yield {
+            to: "10.0.0.2:6379".parse().unwrap(),
+            host: HostName::new("redis-b").ok(),
+            ms: 70,
+        };
+        let mut facts = crate::detection::parse_info(b"role:slave\r\nrun_id:a\r\n").unwrap();
+        (facts.primary_host, facts.primary_port) = ("Redis-B".to_owned(), 6379);
+        assert!(order.shows_in(&facts));
+        facts.primary_port = 6380;
+        assert!(!order.shows_in(&facts));
+    }
+}

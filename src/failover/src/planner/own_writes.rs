@@ -1,0 +1,243 @@
+//! Where the history of a stray or former primary leaves that of its group: what it has written from there on, it has alone.
+
+use cfgserver_model::{Address, Facts, Fork, Group, Relation, Revision, Switch, Timelines, Timestamp};
+
+use crate::planner::data::estimate::LONG_AGO_MS;
+use crate::planner::data::missing_keys::is_only_pings;
+
+/// Why the writes of a process that is gone are not known.
+const RESTARTED: &str = "it was restarted";
+
+/// The writes that an instance has alone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnWrites {
+    /// From where on they stand in its replication stream, or why that is not known.
+    pub from: Result<Fork, &'static str>,
+    /// The switch that left them behind.
+    pub switch: Option<Revision>,
+}
+
+impl OwnWrites {
+    /// Whether the switch was accounted for already: the instance has followed since, and is another process now.
+    pub fn is_settled(&self, group: &Group, address: Address) -> bool {
+        let known = group.lost.as_ref().filter(|known| known.instance == address);
+        self.from.is_err() && self.switch.is_some() && known.is_some_and(|known| known.switch == self.switch)
+    }
+}
+
+/// The writes that an instance which is a master has alone. `primary` are the facts of the committed primary.
+pub fn own_writes(group: &Group, address: Address, own: &Facts, primary: Option<&Facts>, wall: Timestamp) -> OwnWrites {
+    let Some(its) = own.lineage.as_ref() else {
+        let from = Err("Redis before 4.0 has no history that can be compared");
+        return OwnWrites { from, switch: None };
+    };
+    // A primary that was promoted by an earlier version has no fork on record, and still shows it.
+    let last = group.switches.last();
+    let seen = primary.and_then(Fork::of);
+    let recorded = group.switches.iter().rev();
+    let forks = recorded.filter_map(|switch| Some((Some(switch), switch.fork.as_ref()?)));
+    let mut forks = forks.chain(seen.as_ref().map(|fork| (last, fork)));
+    let known = |(switch, fork): (Option<&Switch>, Fork)| OwnWrites {
+        from: Ok(fork),
+        switch: switch.map(|switch| switch.revision),
+    };
+    if let Some((switch, fork)) = forks.clone().find(|(_, fork)| fork.replid == its.replid) {
+        return known((switch, fork.clone()));
+    }
+    // It was promoted by others, and has a history of its own since.
+    let promoted = Fork::of(own);
+    let primary_id = primary.and_then(|facts| Some(&facts.lineage.as_ref()?.replid));
+    if let Some(promoted) = promoted.clone().filter(|promoted| primary_id == Some(&promoted.replid)) {
+        return known((None, promoted));
+    }
+    // A snapshot keeps the history of the process that saved it, too.
+    let was_primary = group.switches_from(address).next_back();
+    let is_other = |switch: &&Switch| switch.from_run_id.as_ref().is_some_and(|run_id| *run_id != own.run_id);
+    if let Some(switch) = was_primary.filter(is_other) {
+        return OwnWrites {
+            from: Err(RESTARTED),
+            switch: Some(switch.revision),
+        };
+    }
+    if let Some(promoted) = promoted
+        && let Some((switch, fork)) = forks.find(|(_, fork)| fork.replid == promoted.replid)
+    {
+        let first = fork.first.min(promoted.first);
+        return known((switch, Fork { first, ..promoted }));
+    }
+    // The primary was restarted since, and may not show the history that both had.
+    let was_in_sync = group.members.get(&address).is_some_and(|member| member.synced);
+    if let Some(promoted) = Fork::of(own).filter(|_| was_in_sync) {
+        return known((None, promoted));
+    }
+    let started = wall.0.saturating_sub(own.uptime_s * 1_000);
+    // A coordinated switch, which left nothing behind, has a fork and no process.
+    let left = last.filter(|switch| switch.from_run_id.is_some() || switch.fork.is_none());
+    let left = left.filter(|switch| started + LONG_AGO_MS >= switch.at.0);
+    OwnWrites {
+        from: Err(match left {
+            Some(_) => RESTARTED,
+            None => "it has no history in common with the primary",
+        }),
+        switch: left.map(|switch| switch.revision),
+    }
+}
+
+/// The writes that a replica may have received from a former primary, while the present one lacks them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Surplus {
+    /// The switch that left them behind.
+    pub switch: Option<Revision>,
+    /// Their size in the replication stream. `None`: nobody shows where the primary's history left their timeline.
+    pub bytes: Option<u64>,
+}
+
+/// What a replica has alone; `None` if it has nothing, or its INFO shows no position in the history of the group.
+pub fn surplus_of_replica(group: &Group, own: &Facts, primary: Option<&Facts>) -> Option<Surplus> {
+    let (end, present) = own.position().zip(group.primary_lineage())?;
+    if own.keys == 0 || end.replid == present.replid {
+        return None;
+    }
+    let has_left_it = |switch: &&Switch| switch.fork.as_ref().is_some_and(|fork| fork.replid == end.replid);
+    let switch = group.switches.iter().rev().find(has_left_it);
+    // INFO of the primary may be from before its promotion.
+    let seen = primary
+        .and_then(Facts::position)
+        .filter(|at| at.replid == present.replid);
+    let recorded = || Some(switch?.fork.as_ref()?.position());
+    let timelines = Timelines::of(group, primary.into_iter().chain([own]));
+    let bytes = seen
+        .into_iter()
+        .chain(recorded())
+        .find_map(|kept| match timelines.compare(&end, &kept) {
+            Relation::Related { own, .. } => Some(own),
+            Relation::Unknown => None,
+        });
+    // Servers without run ids show no forks at all.
+    let may_have_some = own.run_id.is_drawn() && end.offset > Facts::NO_OFFSET;
+    let has_some = bytes.map_or(may_have_some, |bytes| !is_only_pings(bytes, 0));
+    let switch = switch.map(|switch| switch.revision);
+    has_some.then_some(Surplus { switch, bytes })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, facts, group};
+    use cfgserver_model::{Lineage, Role, RunId};
+
+    use super::*;
+
+    fn primary(replid: &str, replid2: Option<&str>, second_offset: u64) -> Facts {
+        let lineage = Lineage {
+            replid: replid.into(),
+            replid2: replid2.map(Into::into),
+        };
+        Facts {
+            lineage: Some(lineage),
+            second_offset,
+            uptime_s: 5_000,
+            ..facts("a", Role::Primary)
+        }
+    }
+
+    fn switched(revision: Revision, fork: Option<(&str, u64)>) -> Switch {
+        Switch {
+            revision,
+            from: ADDRESSES[0],
+            from_host: None,
+            to: ADDRESSES[1],
+            epoch: revision,
+            at: Timestamp(10_000_000),
+            automatic: true,
+            from_run_id: Some(RunId::new("a")),
+            to_run_id: None,
+            fork: fork.map(|(replid, first)| Fork {
+                replid: replid.into(),
+                first,
+            }),
+        }
+    }
+
+    fn own(
+        switches: Vec<Switch>,
+        own: &Facts,
+        of_primary: &Facts,
+    ) -> (Result<(String, u64), &'static str>, Option<Revision>) {
+        let group = Group { switches, ..group() };
+        let found = own_writes(&group, ADDRESSES[0], own, Some(of_primary), Timestamp(10_001_000));
+        (
+            found.from.map(|fork| (fork.replid.to_string(), fork.first)),
+            found.switch,
+        )
+    }
+
+    #[test]
+    fn a_former_primary_has_alone_what_it_wrote_behind_the_fork() {
+        let former = primary("first", None, 0);
+        let at = |first| Ok(("first".to_owned(), first));
+        // After a second switch only the record of the first one shows the fork.
+        let switches = vec![switched(5, Some(("first", 101))), switched(8, Some(("second", 400)))];
+        let third = primary("third", Some("second"), 400);
+        assert_eq!(own(switches, &former, &third), (at(101), Some(5)));
+        let second = primary("second", Some("first"), 101);
+        assert_eq!(
+            own(vec![switched(5, None)], &former, &second),
+            (at(101), Some(5)),
+            "not on record"
+        );
+    }
+
+    #[test]
+    fn a_replica_that_others_promoted_has_alone_what_it_wrote_since() {
+        let now = primary("first", None, 0);
+        let stray = primary("stray", Some("first"), 300);
+        assert_eq!(own(vec![], &stray, &now), (Ok(("first".to_owned(), 300)), None));
+        // The group has moved on, too: the earlier fork counts.
+        let second = primary("second", Some("first"), 200);
+        let switches = vec![switched(5, Some(("first", 200)))];
+        assert_eq!(own(switches, &stray, &second), (Ok(("first".to_owned(), 200)), Some(5)));
+    }
+
+    #[test]
+    fn a_replica_has_alone_what_it_received_behind_the_fork() {
+        let surplus = |switches, replid, offset| {
+            let mut replica = primary(replid, None, 0);
+            (replica.role, replica.replica_offset, replica.primary_offset) = (Role::Replica, offset, offset);
+            let mut second = primary("second", Some("first"), 101);
+            second.primary_offset = 500;
+            let mut group = Group { switches, ..group() };
+            group
+                .members
+                .get_mut(&group.primary)
+                .unwrap()
+                .lineage
+                .clone_from(&second.lineage);
+            let found = surplus_of_replica(&group, &replica, Some(&second));
+            found.map(|found| (found.switch, found.bytes))
+        };
+        let switch = || vec![switched(5, Some(("first", 101)))];
+        assert_eq!(surplus(switch(), "first", 150), Some((Some(5), Some(50))));
+        assert_eq!(surplus(vec![], "first", 150), Some((None, Some(50))));
+        assert_eq!(surplus(switch(), "restarted", 150), Some((None, None)));
+        assert_eq!(surplus(switch(), "first", 100), None, "the primary has it all");
+        assert_eq!(surplus(switch(), "first", 114), None, "one PING");
+        assert_eq!(surplus(switch(), "second", 600), None, "its INFO is newer");
+        assert_eq!(surplus(switch(), "from an append-only file", 0), None);
+    }
+
+    #[test]
+    fn a_restarted_primary_has_lost_its_history() {
+        let second = primary("second", Some("first"), 101);
+        let restarted = Facts {
+            run_id: RunId::new("restarted"),
+            ..primary("fresh", Some("first"), 150)
+        };
+        let switches = || vec![switched(5, Some(("first", 101)))];
+        assert_eq!(own(switches(), &restarted, &second), (Err("it was restarted"), Some(5)));
+        let other = primary("fresh", None, 0);
+        assert_eq!(own(switches(), &other, &second).1, None);
+        let old = Facts { lineage: None, ..other };
+        assert!(own(switches(), &old, &second).0.unwrap_err().contains("4.0"));
+    }
+}

@@ -1,0 +1,293 @@
+//! Builder of a plan: what the stages read, and the actions so far.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Facts, Group, GroupId, Instant, LinkState, Revision, RunId, Sighting};
+use cfgserver_state::Command;
+
+use crate::planner::memory::{Attempt, FailedCandidate, LinkMemory, OrderMemory};
+use crate::planner::safety::order_guard::broken_rule;
+use crate::planner::{Action, FailoverPlan, LinkFault, Memory, Order, Scene};
+
+pub(super) struct PlanBuilder<'a> {
+    pub(super) scene: &'a Scene<'a>,
+    pub(super) group: &'a Group,
+    pub(super) memory: &'a Memory,
+    pub(super) now: Instant,
+    actions: Vec<Action>,
+    wake_at: Option<Instant>,
+    defect: Option<String>,
+}
+
+/// State of the order connection to an instance.
+pub(super) enum LinkView {
+    /// Open to the expected process.
+    Ready {
+        /// The last INFO that was read on it.
+        facts: Arc<Facts>,
+        facts_at: Instant,
+        /// An INFO request is outstanding.
+        reading: bool,
+    },
+    /// Open to another process.
+    OtherProcess,
+    /// Connections were refused just now.
+    Refused,
+    /// Being opened or reopened.
+    NotYet,
+}
+
+pub(super) enum OrderView<'a> {
+    /// None of this kind was sent in this stage.
+    None,
+    /// Sent, no reply yet.
+    UnderWay,
+    /// Replied to or failed.
+    Ended(&'a OrderMemory),
+}
+
+impl<'a> PlanBuilder<'a> {
+    pub(super) fn new(scene: &'a Scene<'a>, memory: &'a Memory, now: Instant) -> Self {
+        Self {
+            scene,
+            group: scene.group,
+            memory,
+            now,
+            actions: Vec::new(),
+            wake_at: None,
+            defect: None,
+        }
+    }
+
+    pub(super) fn finish(self) -> FailoverPlan {
+        FailoverPlan {
+            actions: self.actions,
+            wake_at: self.wake_at,
+            defect: self.defect,
+        }
+    }
+
+    /// Records that an action which must never happen was planned. The action is left out.
+    pub(super) fn record_defect(&mut self, why: impl Into<String>) {
+        self.defect.get_or_insert(why.into());
+    }
+
+    /// Id and version of the group, for commands.
+    pub(super) fn target(&self) -> (GroupId, Revision) {
+        (self.group.id, self.group.version)
+    }
+
+    /// The state of the open failover. [`Memory::observe`] must have run for its stage.
+    pub(super) fn attempt(&self) -> Attempt {
+        let attempt = self.memory.attempt;
+        assert!(attempt.is_some(), "a stage is planned only after it was observed");
+        attempt.unwrap_or(Attempt {
+            epoch: self.group.epoch,
+            promoting: true,
+            entered_at: self.now,
+            mine: false,
+            promote_sent: false,
+            sent_before: false,
+        })
+    }
+
+    pub(super) fn sighting(&self, address: Address) -> Option<&'a Sighting> {
+        self.scene.sightings.get(&address)
+    }
+
+    pub(super) fn sees_up(&self, address: Address) -> bool {
+        self.sighting(address)
+            .is_some_and(|sighting| sighting.verdict == cfgserver_model::Verdict::Up)
+    }
+
+    /// Whether orders reach the instance, Up or not.
+    pub(super) fn takes_orders(&self, address: Address) -> bool {
+        self.scene.takes_orders(address, self.now)
+    }
+
+    /// Whether this node sees the instance Down, and orders do not reach it.
+    pub(super) fn out_of_reach(&self, address: Address) -> bool {
+        self.sees_down(address) && !self.takes_orders(address)
+    }
+
+    pub(super) fn sees_down(&self, address: Address) -> bool {
+        self.sighting(address)
+            .is_some_and(|sighting| sighting.verdict.is_down())
+    }
+
+    /// A candidate that failed recently as this process, and is left out for a while.
+    pub(super) fn left_out_candidate(&self, address: Address, run_id: &RunId) -> Option<&'a FailedCandidate> {
+        let failed = self.memory.failed_candidates.get(&address);
+        failed.filter(|failed| failed.run_id == *run_id && self.now < failed.until)
+    }
+
+    /// Whether the probe is connected: then the process of the last INFO is still there.
+    pub(super) fn is_connected(&self, address: Address) -> bool {
+        self.sighting(address)
+            .is_some_and(|sighting| sighting.link == LinkState::Connected)
+    }
+
+    /// The newest INFO of an instance.
+    pub(super) fn facts(&self, address: Address) -> Option<(Arc<Facts>, Instant)> {
+        self.memory.newest_facts(self.scene, address)
+    }
+
+    /// Plan again at `at`, or earlier.
+    pub(super) fn wake_by(&mut self, at: Instant) {
+        self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
+    }
+
+    pub(super) fn proposes(&self) -> bool {
+        self.actions.iter().any(|action| matches!(action, Action::Propose(_)))
+    }
+
+    pub(super) fn act(&mut self, action: Action) {
+        if !self.actions.contains(&action) {
+            self.actions.push(action);
+        }
+    }
+
+    /// Proposes a command for the log. One at a time: the next one is planned on the result of this one.
+    pub(super) fn propose(&mut self, command: Command) {
+        if self.proposes() {
+            return self.record_defect("one proposal for a group at a time");
+        }
+        self.act(Action::Propose(command));
+    }
+
+    /// Whether this plan has an order to the instance already.
+    pub(super) fn orders(&self, address: Address) -> bool {
+        let is_to = |action: &Action| matches!(action, Action::Order { address: to, .. } if *to == address);
+        self.actions.iter().any(is_to)
+    }
+
+    /// Orders something from an instance, unless that breaks a rule. Not while another order is outstanding, because
+    /// its reply could be taken for that of this one.
+    pub(super) fn order(&mut self, address: Address, run_id: &RunId, order: Order) {
+        let facts = self.facts(address).map(|(facts, _)| facts);
+        let to = (address, run_id);
+        if let Some(rule) = broken_rule(self.group, to, facts.as_deref(), &order, self.scene.times.wall) {
+            return self.record_defect(rule);
+        }
+        if self.order_under_way(address) {
+            return self.record_defect("one order to an instance at a time");
+        }
+        self.act(Action::Order {
+            address,
+            run_id: run_id.clone(),
+            order,
+        });
+    }
+
+    /// The order to copy this instance.
+    pub(super) fn follow(&self, source: Address, disconnect_clients: bool) -> Order {
+        let place = self.group.place(source, self.scene.elsewhere.naming());
+        Order::Follow {
+            primary: place.address,
+            host: place.host,
+            disconnect_clients,
+        }
+    }
+
+    /// The order connection to an instance, opened if necessary, as far as it leads to the process `run_id`.
+    pub(super) fn link(&mut self, address: Address, run_id: &RunId) -> LinkView {
+        match self.memory.links.get(&address) {
+            Some(LinkMemory::Open {
+                facts,
+                facts_at,
+                reading,
+            }) if facts.run_id == *run_id => LinkView::Ready {
+                facts: facts.clone(),
+                facts_at: *facts_at,
+                reading: *reading,
+            },
+            Some(LinkMemory::Open { facts_at, .. }) => {
+                // The probe notices a restart first: this connection may lead to the former process.
+                if self.probed_since(address, *facts_at, run_id) {
+                    self.act(Action::OpenLink(address));
+                    return LinkView::NotYet;
+                }
+                LinkView::OtherProcess
+            }
+            // The instance has replied since, so it was restarted.
+            Some(LinkMemory::Failed { at, .. })
+                if self.sighting(address).is_some_and(|seen| seen.ok_reply_at > *at) =>
+            {
+                self.act(Action::OpenLink(address));
+                LinkView::NotYet
+            }
+            Some(link @ LinkMemory::Failed { fault, .. }) => {
+                let again = self.reopen(address, link);
+                match fault {
+                    LinkFault::Refused if !again => LinkView::Refused,
+                    LinkFault::Refused | LinkFault::Failed => LinkView::NotYet,
+                }
+            }
+            Some(LinkMemory::Opening) => LinkView::NotYet,
+            None => {
+                self.act(Action::OpenLink(address));
+                LinkView::NotYet
+            }
+        }
+    }
+
+    fn probed_since(&self, address: Address, at: Instant, run_id: &RunId) -> bool {
+        self.sighting(address).is_some_and(|sighting| {
+            let same = sighting.facts.as_ref().is_some_and(|facts| facts.run_id == *run_id);
+            same && sighting.facts_at.is_some_and(|facts_at| facts_at > at)
+        })
+    }
+
+    /// Opens connections to all members that may soon need orders, so that a failover does not wait for them.
+    pub(super) fn open_links_early(&mut self) {
+        for (address, member) in &self.group.members {
+            if member.quarantine.is_some() || !self.takes_orders(*address) {
+                continue;
+            }
+            match self.memory.links.get(address) {
+                None => self.act(Action::OpenLink(*address)),
+                Some(link) => _ = self.reopen(*address, link),
+            }
+        }
+    }
+
+    /// Reopens a connection if its last failure is old enough. Returns whether it does.
+    fn reopen(&mut self, address: Address, link: &LinkMemory) -> bool {
+        let Some(retry_at) = link.retry_at() else {
+            return false;
+        };
+        let due = retry_at <= self.now;
+        if due {
+            self.act(Action::OpenLink(address));
+        } else {
+            self.wake_by(retry_at);
+        }
+        due
+    }
+
+    /// Requests INFO of all members, unless that was done since `at`.
+    pub(super) fn refresh_info_since(&mut self, at: Instant) {
+        if self.memory.info_asked_at.is_none_or(|asked| asked < at) {
+            self.act(Action::RefreshInfo);
+        }
+    }
+
+    /// The last order to `address`, if `is_it` matches and it was sent since `since`.
+    pub(super) fn last_order(&self, address: Address, since: Instant, is_it: impl Fn(&Order) -> bool) -> OrderView<'a> {
+        match self.memory.orders.get(&address) {
+            Some(memory) if memory.at >= since && is_it(&memory.order) => match memory.answer {
+                None => OrderView::UnderWay,
+                Some(_) => OrderView::Ended(memory),
+            },
+            _ => OrderView::None,
+        }
+    }
+
+    /// Whether an order to the instance has no reply yet. No other may be sent then.
+    pub(super) fn order_under_way(&self, address: Address) -> bool {
+        self.memory
+            .orders
+            .get(&address)
+            .is_some_and(|order| order.answer.is_none())
+    }
+}

@@ -1,0 +1,193 @@
+//! After a restore, the state may be older than the last switch or move of a group: clients get the address of its primary only
+//! once that proves to be it.
+//!
+//! A former primary that was cut off during the switch still is a master with the data of the group. So the others are looked at
+//! first: one that has gone on with its history, as a master, is the primary since.
+
+use cfgserver_model::{Address, Age, Facts, Group, Member, Role, Verdict};
+use cfgserver_state::Command;
+
+use crate::planner::adopt::adopt;
+use crate::planner::later_history;
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{evidence, related};
+
+/// How long a new leader waits for the first INFO of the other instances.
+const OTHERS_SEEN_WITHIN_MS: Age = 3_000;
+
+/// Proposes to answer lookups of the group again, as soon as its primary is seen as such.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let (group, address) = (builder.group, builder.group.primary);
+    if !group.unproven || builder.proposes() || !builder.sees_up(address) || !builder.is_connected(address) {
+        return;
+    }
+    let Some((facts, member)) = builder.facts(address).zip(group.primary_member()) else {
+        return;
+    };
+    let is_foreign = evidence(group, builder.scene.elsewhere, address, member, &facts.0).is_some();
+    if is_foreign {
+        return;
+    }
+    if let Some(command) = later_history::record(builder, &facts.0) {
+        return builder.propose(command);
+    }
+    if !is_proven(group, &facts.0) {
+        return;
+    }
+    if let Some(successor) = successor(builder, &facts.0) {
+        if let Some(command) = adopt(builder, successor) {
+            builder.propose(command);
+        }
+        return;
+    }
+    let until = builder.memory.took_over_at.plus(OTHERS_SEEN_WITHIN_MS);
+    if builder.now < until && !others_seen(builder) {
+        builder.wake_by(until);
+        return;
+    }
+    let (group, on) = builder.target();
+    builder.propose(Command::Prove { group, on });
+}
+
+/// Whether each other instance has shown what it is, or is down.
+fn others_seen(builder: &PlanBuilder<'_>) -> bool {
+    let is_seen = |address| match builder.sighting(address).map(|seen| seen.verdict) {
+        None | Some(Verdict::Unknown) => false,
+        Some(Verdict::Down { .. }) => true,
+        Some(Verdict::Up) => builder.facts(address).is_some(),
+    };
+    builder.group.replicas().all(|(address, _)| is_seen(*address))
+}
+
+/// The only other master that was a replica of this primary, and was promoted since the backup.
+fn successor(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Address> {
+    let mut replicas = builder.group.replicas();
+    let is_successor = |(address, member): &(&Address, &Member)| {
+        let facts = builder.facts(**address).filter(|_| builder.sees_up(**address));
+        facts.is_some_and(|(facts, _)| has_replaced(builder, member, &facts, primary))
+    };
+    let (address, _) = replicas.find(is_successor)?;
+    replicas.all(|other| !is_successor(&other)).then_some(*address)
+}
+
+/// Whether a master has gone on with the history of the primary. One that was detached by hand has no replicas, and those of the primary
+/// have stayed.
+fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts, primary: &Facts) -> bool {
+    let has_replicas = |facts| is_followed(builder.group, facts);
+    // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
+    let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(facts));
+    let mut own = primary.lineage.iter().chain(recorded).map(|lineage| &lineage.replid);
+    let left = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+    let is_new = !member.promoted && member.quarantine.is_none();
+    let is_master = facts.role == Role::Primary && !facts.loading && facts.keys > 0;
+    is_new && is_master && own.any(|own| Some(own) == left) && (has_replicas(facts) || !has_replicas(primary))
+}
+
+/// Whether instances of the group follow this one.
+fn is_followed(group: &Group, facts: &Facts) -> bool {
+    let mut listed = facts.replicas.iter();
+    listed.any(|line| group.members.contains_key(&line.address))
+}
+
+/// Whether the instance is a master with the data of the group. An instance that has left by plan is none.
+fn is_proven(group: &Group, facts: &Facts) -> bool {
+    let Some(member) = group.primary_member() else {
+        return false;
+    };
+    let has_its_data = related(facts.lineage.as_ref(), member.lineage.as_ref());
+    // Before Redis 7 a restarted master has no id that shows where its data comes from.
+    let is_restarted = member.run_id.as_ref() != Some(&facts.run_id);
+    let may_have_it = (is_restarted && facts.keys > 0) || !member.non_empty || member.lineage.is_none();
+    facts.role == Role::Primary && !facts.loading && (is_followed(group, facts) || has_its_data || may_have_it)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Instant, ReplicaLine};
+
+    use super::*;
+    use crate::planner::testing::scene;
+    use crate::planner::{Action, Memory, Scene};
+
+    /// What is committed `after_ms` after the restore, about a group of two masters: the second one has gone on from the first.
+    fn planned(after_ms: Age, change: impl FnOnce(&mut Member, &mut [Option<Facts>; 2])) -> Option<Command> {
+        let restored_at = Instant(1_000_000);
+        let now = restored_at.plus(after_ms);
+        let (mut group, mut replica) = (group(), member("b"));
+        let (former, mut promoted) = (facts("a", Role::Primary), facts("b", Role::Primary));
+        let lineage = promoted.lineage.as_mut().unwrap();
+        lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, "new".into()));
+        let mut seen = [Some(former), Some(promoted)];
+        change(&mut replica, &mut seen);
+        group.unproven = true;
+        group.members.insert(ADDRESSES[1], replica);
+        let seen = ADDRESSES.into_iter().zip(seen);
+        let sightings = seen.filter_map(|(address, facts)| Some((address, seen_up(facts?, now))));
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings.collect::<BTreeMap<_, _>>(),
+            ..scene()
+        };
+        let memory = Memory::new(restored_at);
+        let mut builder = PlanBuilder::new(&scene, &memory, now);
+        plan(&mut builder);
+        builder.finish().actions.into_iter().find_map(|action| match action {
+            Action::Propose(command) => Some(command),
+            _ => None,
+        })
+    }
+
+    /// The other region was cut off during the switch, and the backup was from before it: both were masters, and the older one was named.
+    #[test]
+    fn a_primary_that_was_replaced_while_it_was_cut_off_is_not_named() {
+        let adopted = |command| matches!(command, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]);
+        let proven = |command| matches!(command, Some(Command::Prove { .. }));
+        assert!(adopted(planned(0, |_, _| {})));
+        let unseen = |_: &mut Member, seen: &mut [Option<Facts>; 2]| seen[1] = None;
+        assert!(planned(0, unseen).is_none(), "it may have replaced the primary");
+        assert!(proven(planned(OTHERS_SEEN_WITHIN_MS, unseen)));
+        assert!(
+            proven(planned(0, |member, _| member.promoted = true)),
+            "a person did that before the backup"
+        );
+        let replica = |facts: &mut Option<Facts>| {
+            let line = |address| ReplicaLine { address, offset: 1 };
+            facts.as_mut().unwrap().replicas = ADDRESSES[..2].iter().copied().map(line).collect();
+        };
+        assert!(
+            proven(planned(0, |_, seen| replica(&mut seen[0]))),
+            "it was detached by hand: the replicas have stayed"
+        );
+        assert!(adopted(planned(0, |_, seen| seen.iter_mut().for_each(replica))));
+        let other_data = |facts: &mut Facts| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
+        assert!(proven(planned(0, |_, seen| other_data(seen[1].as_mut().unwrap()))));
+    }
+
+    #[test]
+    fn a_primary_proves_itself_by_its_role_and_its_data() {
+        let proven = |run_id: &str, change: fn(&mut Facts)| {
+            let mut facts = facts(run_id, Role::Primary);
+            change(&mut facts);
+            is_proven(&group(), &facts)
+        };
+        let other_data = |facts: &mut Facts| facts.lineage.as_mut().unwrap().replid = "other".into();
+        assert!(proven("a", |_| {}));
+        assert!(
+            !proven("a", |facts| facts.role = Role::Replica),
+            "it has left the group"
+        );
+        assert!(!proven("a", other_data), "it has copied another group since");
+        assert!(proven("restarted", other_data), "Redis 6.2 loaded its data");
+        assert!(
+            !proven("restarted", |facts| {
+                facts.lineage.as_mut().unwrap().replid = "other".into();
+                facts.keys = 0;
+            }),
+            "an empty instance at the old address"
+        );
+    }
+}

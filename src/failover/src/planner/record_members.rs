@@ -1,0 +1,401 @@
+//! Records what INFO shows about the members: new replicas, run ids, lineages, the marks of *proven data*, and
+//! quarantine. One command has all changes of a group; without a change there is none.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Age, Aof, Facts, Group, Member, OldCopy, ReplicaLine, Role};
+use cfgserver_state::{Command, EVIDENCE_LEVEL};
+
+use crate::planner::candidates::selection::PRIORITY_DEFAULT;
+use crate::planner::data::{estimate, freshness, marks, recent_key_counts, waiting};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{copied_other_data, has_id_of_its_own, is_source_of, related, same_replid};
+use crate::planner::safety::promoted_abroad::is_promoted_abroad;
+use crate::planner::safety::returned_primary;
+use crate::planner::safety::stranger::{Occupant, why_no_orders};
+use crate::planner::{Scene, host_names, same_process};
+
+/// Period of INFO while a new replica is not in sync yet.
+const JOINING_MS: Age = 1_000;
+/// From this level on, nodes keep which members were promoted by others.
+const PROMOTED_LEVEL: u32 = 5;
+/// Most members of a group that are added from INFO.
+const MEMBERS_MAX: usize = 128;
+
+/// Proposes the changes of the members.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let mut changes = changed_members(builder);
+    discover(builder, &mut changes);
+    watch_new_replicas(builder);
+    if changes.is_empty() {
+        if may_discover(builder, &changes) {
+            host_names::discover(builder, MEMBERS_MAX.saturating_sub(builder.group.members.len()));
+            host_names::claim_listed(builder);
+        }
+        return;
+    }
+    let (group, on) = builder.target();
+    builder.propose(Command::Learn {
+        group,
+        on,
+        members: changes,
+    });
+}
+
+/// The record that a chosen member needs to become the candidate, if it lacks that. The state accepts only a recorded process with the
+/// data of the group, and from now on this member's data is that.
+pub(super) fn accept_as_candidate(builder: &PlanBuilder<'_>, address: Address) -> Option<Command> {
+    let (member, (facts, _)) = builder.group.members.get(&address).zip(builder.facts(address))?;
+    let is_recorded = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
+    if is_recorded && member.synced && !copied_other_data(builder.group, Some(member), &facts) {
+        return None;
+    }
+    let accepted = Member {
+        run_id: Some(facts.run_id.clone()),
+        lineage: facts.lineage.clone(),
+        synced: true,
+        non_empty: facts.keys > 0,
+        quarantine: None,
+        joining: false,
+        old: Some(OldCopy::Restarted),
+        ..member.clone()
+    };
+    let (group, on) = builder.target();
+    let members = [(address, accepted)].into();
+    Some(Command::Learn { group, on, members })
+}
+
+/// The changes of recorded members.
+pub(super) fn changed_members(builder: &mut PlanBuilder<'_>) -> BTreeMap<Address, Member> {
+    let mut changes = BTreeMap::new();
+    for (address, member) in &builder.group.members {
+        if !builder.sees_up(*address) && !is_connected_demoted_primary(builder, *address) {
+            continue;
+        }
+        let Some((facts, at)) = builder.facts(*address) else {
+            continue;
+        };
+        if *address == builder.group.primary && returned_primary::is_undecided(builder) {
+            continue;
+        }
+        if host_names::address_in_doubt(builder, *address, member, &facts) {
+            continue;
+        }
+        if same_process::counts_elsewhere(builder, *address, member, &facts) {
+            continue;
+        }
+        let updated = member_by_info(builder, *address, member, &facts).filter(|updated| updated != member);
+        match updated {
+            // INFO from before this node led may be older than the record.
+            Some(_) if at < builder.memory.took_over_at => builder.refresh_info_since(builder.memory.took_over_at),
+            Some(updated) => {
+                changes.insert(*address, updated);
+            }
+            None => {}
+        }
+    }
+    copies_before_restarted_primary(builder.group, &mut changes);
+    changes
+}
+
+/// Only what is on record as a copy is compared with a primary that was restarted, maybe with less. So the new copies go on record
+/// first: the primary died before anybody saw that they were complete.
+fn copies_before_restarted_primary(group: &Group, changes: &mut BTreeMap<Address, Member>) {
+    let known = |address: &Address| group.members.get(address);
+    let is_restarted = changes.get(&group.primary).is_some_and(|updated| {
+        let before = known(&group.primary).and_then(|member| member.run_id.as_ref());
+        before.is_some() && before != updated.run_id.as_ref()
+    });
+    let is_new_copy = |(address, updated): (&Address, &Member)| {
+        let is_other = *address != group.primary;
+        is_other && updated.synced && updated.non_empty && known(address).is_some_and(|member| !member.synced)
+    };
+    if is_restarted && changes.iter().any(is_new_copy) {
+        changes.remove(&group.primary);
+    }
+}
+
+/// Whether this is a primary that was restarted as a replica, and is connected. Its verdict is Down for its role alone,
+/// maybe before it had loaded its data, but it can be reinstated only as the recorded process.
+fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let demoted = builder.memory.demoted.is_some_and(|(demoted, _)| demoted == address);
+    demoted && address == builder.group.primary && builder.is_connected(address)
+}
+
+/// The member by its INFO; `None` while that is unreliable.
+fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> Option<Member> {
+    if facts.loading {
+        return None;
+    }
+    let quarantine = why_no_orders(builder.scene, address, member, facts);
+    if quarantine.is_some() {
+        // The run id is not recorded: the process may belong to another group.
+        let mut member = member.clone();
+        member.quarantine = quarantine;
+        if defects::is_on(Mutation::QuarantinedOnRecord) {
+            member.run_id = Some(facts.run_id.clone());
+        }
+        return Some(member);
+    }
+    if Occupant::of(builder.scene, address, member, facts).is_undecided() {
+        return None;
+    }
+    if address == builder.group.primary {
+        return primary_by_info(builder, member, facts);
+    }
+    let synced = in_sync(builder.group, facts)
+        || returned_primary::is_copied_by(builder, facts)
+        // The primary died before this was recorded.
+        || freshness::is_complete(builder.group, facts)
+        || (member.synced && kept_its_data(builder, member, facts));
+    Some(Member {
+        run_id: Some(facts.run_id.clone()),
+        lineage: facts.lineage.clone(),
+        synced,
+        non_empty: facts.keys > 0,
+        quarantine: None,
+        priority: priority(member, facts),
+        joining: member.joining && !synced,
+        reads: member.reads.clone(),
+        old: marks::mark(builder, address, member, facts)
+            .filter(|_| synced)
+            .or_else(|| marks::mark_of_master(member, facts)),
+        promoted: is_promoted(builder.scene, address, member, facts),
+        ephemeral: is_ephemeral(builder, address),
+    })
+}
+
+fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    builder.scene.elsewhere.has_level(EVIDENCE_LEVEL) && waiting::is_ephemeral(builder, address)
+}
+
+/// Whether the instance was promoted by others, and is to keep what it has accepted. One that was promoted since the backup that the
+/// state is from may be the primary: `proven` decides that first.
+fn is_promoted(scene: &Scene<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+    let is_decided = !scene.group.unproven || member.promoted;
+    let is_kept = scene.elsewhere.has_level(PROMOTED_LEVEL);
+    is_decided && is_kept && is_promoted_abroad(scene.group, scene.elsewhere, address, facts, scene.times.log)
+}
+
+/// The last reported priority. The default is recorded only if it replaces another one.
+fn priority(member: &Member, facts: &Facts) -> Option<u32> {
+    let reported = facts.priority;
+    let usual = member.priority.is_none() && reported == Some(PRIORITY_DEFAULT);
+    reported.filter(|_| !usual).or(member.priority)
+}
+
+/// The primary by its INFO, which passed the identity checks.
+fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> Option<Member> {
+    let group = builder.group;
+    // A new process that was quarantined has not been compared with the replicas yet.
+    if facts.role == Role::Primary && member.quarantine.is_some() && member.was_restarted(facts) {
+        return Some(Member {
+            quarantine: None,
+            ..member.clone()
+        });
+    }
+    if facts.role == Role::Primary {
+        // Whether another instance has more is decided after the failover that promoted it.
+        let is_open = group.failover.is_some() && member.run_id.as_ref() == Some(&facts.run_id);
+        return Some(Member {
+            run_id: Some(facts.run_id.clone()),
+            lineage: facts.lineage.clone(),
+            synced: true,
+            non_empty: facts.keys > 0,
+            quarantine: None,
+            priority: priority(member, facts),
+            joining: false,
+            reads: member.reads.clone(),
+            old: member.old.filter(|_| is_open),
+            promoted: false,
+            ephemeral: is_ephemeral(builder, group.primary),
+        });
+    }
+    // A primary that was restarted as a replica, and has copied no instance since, may have to be reinstated. Any other
+    // one that reports `role:slave` has the lineage of the instance that it follows.
+    let as_it_was = same_replid(member.lineage.as_ref(), facts.lineage.as_ref());
+    let copied_nothing = !facts.primary_link_up && !facts.sync_in_progress;
+    let lineage = if as_it_was && copied_nothing {
+        &member.lineage
+    } else if restarted_with_its_data(builder, member, facts) {
+        &facts.lineage
+    } else {
+        return None;
+    };
+    // Without keys, it has lost nothing if it has kept its offset or its append-only file.
+    let was_flushed = match member.was_restarted(facts) {
+        true => facts.aof == Aof::InUse,
+        false => facts.offset() != Facts::NO_OFFSET,
+    };
+    Some(Member {
+        run_id: Some(facts.run_id.clone()),
+        lineage: lineage.clone(),
+        non_empty: facts.keys > 0 || member.non_empty && !was_flushed,
+        quarantine: None,
+        // It counts if another instance is the primary before this one is reinstated.
+        old: member.was_restarted(facts).then_some(OldCopy::Restarted).or(member.old),
+        ..member.clone()
+    })
+}
+
+/// Whether the replica is in sync with the data of the group now.
+pub fn in_sync(group: &Group, facts: &Facts) -> bool {
+    let copies = facts.role == Role::Replica && facts.primary_link_up && !facts.sync_in_progress;
+    if !copies {
+        return false;
+    }
+    match (group.primary_lineage(), &facts.lineage) {
+        (Some(ours), Some(its)) => ours.related(its),
+        // Redis before 4 has no replication ids: the address decides.
+        _ => facts.primary == Some(group.primary),
+    }
+}
+
+/// Whether a member that was in sync still has that data. A replica keeps it until a new copy has arrived.
+pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+    // One in quarantine may have copied a stranger, and its append-only file does not say whose data that is.
+    let had_our_data = member.quarantine.is_none();
+    data_descends(builder.group, member, facts) || had_our_data && restarted_with_its_data(builder, member, facts)
+}
+
+/// Whether a replica was restarted with its own data. Redis stores replication ids in snapshots only: a replica that
+/// loaded its append-only file has a new id and no offset. The data is its own as long as it has copied no instance
+/// since.
+fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+    let group = builder.group;
+    if !member.was_restarted(facts) {
+        return false;
+    }
+    let ours = |followed| is_source_of(group, builder.scene.elsewhere, followed);
+    // Its first copy may be on its way: until that is there, it has what it had.
+    let is_first_copy = facts.primary_link_down_ms.is_none();
+    let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
+    // A primary may have served before it was made a replica. Any other offset comes from a copy.
+    let has_own_offset = facts.role == Role::Replica && Some(member) == group.primary_member();
+    let copied_nothing = has_copied_nothing && (facts.replica_offset <= Facts::NO_OFFSET || has_own_offset);
+    // The key count of a queue passes through zero.
+    let is_own_file = facts.aof == Aof::InUse && estimate::resembles(facts, &recent_key_counts(builder));
+    let has_data = member.non_empty && facts.keys > 0 || is_own_file;
+    // Its configuration may name the primary by a host name that the nodes do not know.
+    let follows_group = facts.role == Role::Replica && facts.primary.is_none_or(ours);
+    // A static configuration makes it a master at each start.
+    let forgot_its_role = facts.role == Role::Primary && facts.aof == Aof::InUse;
+    (follows_group || forgot_its_role) && copied_nothing && has_data && !has_id_of_others(builder, member, facts)
+}
+
+/// Whether a restarted instance has loaded a copy of other data. The replication id that Redis draws at a start is unique: an id that other
+/// instances have was copied with the data.
+fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+    let its = facts.lineage.as_ref();
+    let is_others = |other: &Member| other.run_id != member.run_id && related(its, other.lineage.as_ref());
+    let is_seen = |address: &Address| {
+        let other = builder.facts(*address).map(|(other, _)| other);
+        other.is_some_and(|other| other.run_id != facts.run_id && related(its, other.lineage.as_ref()))
+    };
+    let members = &builder.group.members;
+    let was_ours = its.is_some_and(|its| builder.group.histories.contains(&its.replid));
+    !was_ours
+        && !related(its, member.lineage.as_ref())
+        && (members.values().any(is_others) || members.keys().any(is_seen))
+}
+
+/// Whether the data still descends from what it was when the member was in sync.
+fn data_descends(group: &Group, member: &Member, facts: &Facts) -> bool {
+    let lineage = facts.lineage.as_ref();
+    let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group.primary_lineage());
+    let same_process = member.run_id.as_ref() == Some(&facts.run_id);
+    let no_lineage = lineage.is_none() || has_id_of_its_own(member, facts);
+    kept || (no_lineage && same_process) || defects::is_on(Mutation::SyncedForEver)
+}
+
+/// Reads INFO every second while a new replica is not in sync: until it is recorded as in sync, it cannot be promoted.
+fn watch_new_replicas(builder: &mut PlanBuilder<'_>) {
+    let Some((_, at)) = builder.facts(builder.group.primary) else {
+        return;
+    };
+    let is_new = |(address, member): (&Address, &Member)| {
+        !member.synced && member.quarantine.is_none() && builder.sees_up(*address)
+    };
+    if !builder.sees_up(builder.group.primary) || !builder.group.replicas().any(is_new) {
+        return;
+    }
+    let again = at.plus(JOINING_MS);
+    if builder.now >= again {
+        builder.refresh_info_since(again);
+    } else {
+        builder.wake_by(again);
+    }
+}
+
+/// Whether the replicas that the primary lists can be added.
+fn may_discover(builder: &mut PlanBuilder<'_>, changes: &BTreeMap<Address, Member>) -> bool {
+    let primary = builder.group.primary;
+    let Some((facts, at)) = builder.facts(primary) else {
+        return false;
+    };
+    let quarantined = changes
+        .get(&primary)
+        .or(builder.group.primary_member())
+        .is_some_and(|member| member.quarantine.is_some());
+    if !builder.sees_up(primary) || facts.role != Role::Primary || quarantined {
+        return false;
+    }
+    if let Some(until) = builder.memory.forgotten_until.filter(|until| at < *until) {
+        if builder.now < until {
+            builder.wake_by(until);
+        } else {
+            builder.refresh_info_since(until);
+        }
+        return false;
+    }
+    true
+}
+
+/// What the replicas of the primary list: bridges have replicas of their own. Without regions there are none.
+fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
+    let (group, memory) = (builder.group, builder.memory);
+    if builder.scene.elsewhere.region(group.primary).is_empty() {
+        return Vec::new();
+    }
+    let since = memory.forgotten_until.unwrap_or_default().max(memory.took_over_at);
+    let sources = group.replicas().filter_map(|(address, _)| builder.facts(*address));
+    let sources = sources.filter(|(facts, at)| facts.primary == Some(group.primary) && *at >= since);
+    sources
+        .flat_map(|(facts, _)| there(&facts).cloned().collect::<Vec<_>>())
+        .collect()
+}
+
+/// The listed replicas that are there: one that has left the group may be switched off.
+fn there(facts: &Facts) -> impl Iterator<Item = &ReplicaLine> {
+    let is_there = |line: &&ReplicaLine| !facts.silent_replicas.contains(&line.address);
+    facts.replicas.iter().filter(is_there)
+}
+
+/// Adds replicas that the primary lists and the group does not have. Every state counts: a replica without a complete
+/// first copy would otherwise follow the old primary after a failover. Only the synced mark makes it a candidate.
+fn discover(builder: &mut PlanBuilder<'_>, changes: &mut BTreeMap<Address, Member>) {
+    let primary = builder.group.primary;
+    let Some((facts, at)) = builder.facts(primary).filter(|_| may_discover(builder, changes)) else {
+        return;
+    };
+    let took_over_at = builder.memory.took_over_at;
+    let behind = behind_replicas(builder);
+    for line in there(&facts).chain(&behind) {
+        let address = line.address;
+        let known = builder.group.has_address(address);
+        let taken = builder.scene.elsewhere.address(builder.group.id, address).is_some();
+        let room = builder.group.members.len() + changes.len() < MEMBERS_MAX;
+        if known || taken || !room {
+            continue;
+        }
+        if at < took_over_at {
+            // An instance that left meanwhile may still be listed.
+            return builder.refresh_info_since(took_over_at);
+        }
+        changes.insert(address, Member::default());
+    }
+}

@@ -1,0 +1,344 @@
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+use cfgserver_model::{GroupId, Instant, LinkState, Loaded, RunId, Sighting, Verdict};
+
+use super::*;
+use crate::planner::testing::scene;
+use crate::planner::{Memory, Scene};
+
+const NOW: Instant = Instant(1_000_000);
+
+/// Asks with what a node has of a group.
+fn planning<T>(group: &Group, seen: &[(Address, &Facts)], ask: impl FnOnce(&PlanBuilder<'_>) -> T) -> T {
+    let sightings = seen
+        .iter()
+        .map(|(address, facts)| (*address, seen_up(Facts::clone(facts), NOW)));
+    let scene = Scene {
+        group,
+        sightings: &sightings.collect(),
+        ..scene()
+    };
+    let mut memory = Memory::new(NOW);
+    memory.observe(&scene, NOW);
+    ask(&PlanBuilder::new(&scene, &memory, NOW))
+}
+
+/// Redis 7.0 reports this after a start with `appendonly yes` while its primary is away.
+#[test]
+fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
+    let kept = |change: fn(&mut Facts)| {
+        let mut restarted = facts("b, restarted", Role::Replica);
+        restarted.lineage.as_mut().unwrap().replid = "fresh".into();
+        (restarted.replica_offset, restarted.primary_link_up) = (1, false);
+        change(&mut restarted);
+        planning(&group(), &[], |builder| {
+            kept_its_data(builder, &member("b"), &restarted)
+        })
+    };
+    assert!(kept(|_| {}));
+    assert!(!kept(|facts| facts.keys = 0), "it has no keys");
+    assert!(
+        !kept(|facts| facts.run_id = RunId::new("b")),
+        "not restarted, so it copied an instance"
+    );
+    assert!(
+        !kept(|facts| facts.replica_offset = 100),
+        "it copied an instance after the restart"
+    );
+    assert!(
+        !kept(|facts| facts.sync_in_progress = true),
+        "it is copying an instance"
+    );
+    let first_copy = |facts: &mut Facts| (facts.sync_in_progress, facts.primary_link_down_ms) = (true, None);
+    assert!(kept(first_copy), "it has not received that yet");
+    assert!(
+        !kept(|facts| facts.primary = "192.168.0.9:6379".parse().ok()),
+        "it follows an unknown instance"
+    );
+    assert!(!kept(|facts| facts.role = Role::Primary), "a master may have any data");
+}
+
+/// A stranger had the address of the primary for a while, and the replicas copied it.
+#[test]
+fn the_append_only_file_of_one_in_quarantine_may_have_any_data() {
+    let mut restarted = facts("b, restarted", Role::Replica);
+    restarted.lineage.as_mut().unwrap().replid = "fresh".into();
+    (restarted.replica_offset, restarted.primary_link_up) = (1, false);
+    let kept = |known: &Member| planning(&group(), &[], |builder| kept_its_data(builder, known, &restarted));
+    let mut known = member("b");
+    assert!(kept(&known));
+    known.quarantine = Some("its data belongs to group 'other'".into());
+    assert!(!kept(&known));
+}
+
+/// An emptied primary was copied, and then all were restarted. The copy was over before it was on record.
+#[test]
+fn a_restarted_replica_with_the_id_of_others_has_not_kept_its_data() {
+    let mut restarted = facts("b, restarted", Role::Replica);
+    restarted.lineage.as_mut().unwrap().replid = "emptied".into();
+    (restarted.replica_offset, restarted.primary_link_up) = (0, false);
+    let mut primary = facts("a, restarted", Role::Primary);
+    let kept = |group: &Group, seen: &Facts| {
+        planning(group, &[(ADDRESSES[0], seen)], |builder| {
+            kept_its_data(builder, &member("b"), &restarted)
+        })
+    };
+    assert!(kept(&group(), &primary));
+    let mut recorded = group();
+    let mut other = member("c");
+    other.lineage.clone_from(&restarted.lineage);
+    recorded.members.insert(ADDRESSES[2], other);
+    assert!(!kept(&recorded, &primary), "another replica is on record with it");
+    primary.lineage.clone_from(&restarted.lineage);
+    assert!(!kept(&group(), &primary), "the primary has it");
+}
+
+/// The primary was loading until it counted as Down for its role; without a record it was never reinstated.
+#[test]
+fn a_primary_that_is_down_for_its_role_alone_is_recorded() {
+    let mut group = group();
+    group.members.insert(ADDRESSES[1], member("b"));
+    let mut restarted = facts("restarted", Role::Replica);
+    restarted.primary_link_up = false;
+    let learns = |link| {
+        let seen = Sighting {
+            verdict: Verdict::Down { since: NOW },
+            link,
+            facts: Some(Arc::new(restarted.clone())),
+            facts_at: Some(NOW),
+            ..Sighting::default()
+        };
+        let scene = Scene {
+            group: &group,
+            sightings: &BTreeMap::from([(ADDRESSES[0], seen)]),
+            ..scene()
+        };
+        let mut memory = Memory::new(NOW);
+        memory.observe(&scene, NOW);
+        let changes = changed_members(&mut PlanBuilder::new(&scene, &memory, NOW));
+        changes.get(&ADDRESSES[0]).and_then(|member| member.run_id.clone())
+    };
+    assert_eq!(learns(LinkState::Connected), Some(RunId::new("restarted")));
+    assert_eq!(
+        learns(LinkState::Disconnected),
+        None,
+        "without a connection the process may be gone"
+    );
+}
+
+/// The primary was quarantined while the identity was strict, and must not stay quarantined for ever.
+#[test]
+fn a_primary_restarted_as_a_replica_is_recorded_without_its_former_quarantine() {
+    let quarantined = Member {
+        quarantine: Some("unknown run id".into()),
+        ..member("a")
+    };
+    let mut restarted = facts("restarted", Role::Replica);
+    restarted.primary_link_up = false;
+    let updated = planning(&group(), &[], |builder| {
+        primary_by_info(builder, &quarantined, &restarted)
+    });
+    let expected = Member {
+        run_id: Some(RunId::new("restarted")),
+        old: Some(OldCopy::Restarted),
+        ..member("a")
+    };
+    assert_eq!(updated, Some(expected));
+}
+
+/// The configuration file still made the primary a replica, its append-only file had no replication id, and no
+/// replica had the data.
+#[test]
+fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_new_lineage() {
+    let mut group = group();
+    group.members.insert(ADDRESSES[1], member("b"));
+    let mut restarted = facts("restarted", Role::Replica);
+    restarted.primary = Some(ADDRESSES[1]);
+    restarted.primary_link_up = false;
+    restarted.replica_offset = 1;
+    restarted.lineage.as_mut().unwrap().replid = "fresh".into();
+    let updated = |facts: &Facts| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), facts));
+    let expected = Member {
+        run_id: Some(RunId::new("restarted")),
+        old: Some(OldCopy::Restarted),
+        lineage: restarted.lineage.clone(),
+        ..member("a")
+    };
+    assert_eq!(updated(&restarted), Some(expected));
+    restarted.keys = 0;
+    assert_eq!(updated(&restarted), None, "it lost its keys");
+}
+
+/// The group of this instance has forgotten it after it left.
+struct Forgotten(bool);
+
+impl crate::planner::Elsewhere for Forgotten {
+    fn outsiders(&self, _: GroupId) -> BTreeSet<Address> {
+        let left = (!self.0).then_some(ADDRESSES[1]);
+        left.into_iter().collect()
+    }
+}
+
+/// It follows nothing, and no repair would ever turn it.
+#[test]
+fn an_instance_that_left_is_not_discovered_from_an_older_info() {
+    let group = group();
+    let mut primary = facts("a", Role::Primary);
+    primary.replicas = vec![ReplicaLine {
+        address: ADDRESSES[1],
+        offset: 100,
+    }];
+    let seen_at = |at| BTreeMap::from([(ADDRESSES[0], seen_up(primary.clone(), at))]);
+    let mut memory = Memory::new(NOW);
+    let mut discovers = |is_forgotten, read_at: Instant, now| {
+        let scene = Scene {
+            group: &group,
+            sightings: &seen_at(read_at),
+            elsewhere: &Forgotten(is_forgotten),
+            ..scene()
+        };
+        memory.observe(&scene, now);
+        let mut changes = BTreeMap::new();
+        discover(&mut PlanBuilder::new(&scene, &memory, now), &mut changes);
+        changes.contains_key(&ADDRESSES[1])
+    };
+    discovers(false, NOW, NOW);
+    let later = NOW.plus(1_000);
+    assert!(!discovers(true, NOW, later), "that INFO is older");
+    assert!(!discovers(true, later, later), "it is about to be detached");
+    let later = later.plus(Memory::DETACHED_MS);
+    assert!(discovers(true, later, later), "it follows the primary again");
+}
+
+/// It had copied its new primary, which nobody had recorded yet, and its configuration file still made it a master. With that data it
+/// looks like an instance that somebody has promoted, and would be left alone.
+#[test]
+fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
+    let known = Member {
+        synced: false,
+        ..member("b")
+    };
+    let mut restarted = facts("b, restarted", Role::Primary);
+    let recorded = |known: &Member, facts: &Facts| {
+        let (group, sightings) = (group(), BTreeMap::new());
+        let scene = Scene {
+            group: &group,
+            sightings: &sightings,
+            ..scene()
+        };
+        let memory = Memory::new(NOW);
+        let builder = PlanBuilder::new(&scene, &memory, NOW);
+        member_by_info(&builder, ADDRESSES[1], known, facts).unwrap()
+    };
+    let after = recorded(&known, &restarted);
+    assert_eq!((after.synced, after.old), (false, Some(OldCopy::Restarted)));
+    assert_eq!(recorded(&after, &restarted).old, after.old, "that stays");
+    restarted.role = Role::Replica;
+    restarted.primary_link_up = true;
+    assert_eq!(recorded(&after, &restarted).old, None);
+}
+
+/// The primary died before its new copy was on record, and is back with an older snapshot.
+#[test]
+fn a_new_copy_is_on_record_before_the_restarted_primary_that_it_may_beat() {
+    let mut known = group();
+    let before = Member {
+        synced: false,
+        ..member("b")
+    };
+    known.members.insert(ADDRESSES[1], before);
+    let recorded = |run_id| {
+        let primary = facts(run_id, Role::Primary);
+        let mut copy = facts("b", Role::Replica);
+        (copy.primary_link_up, copy.primary_link_down_ms) = (false, Some(2_000));
+        let seen = [(ADDRESSES[0], &primary), (ADDRESSES[1], &copy)];
+        let changes = planning(&known, &seen, |builder| {
+            let mut builder = PlanBuilder::new(builder.scene, builder.memory, NOW);
+            changed_members(&mut builder)
+        });
+        changes.into_keys().collect::<Vec<_>>()
+    };
+    assert_eq!(recorded("a, restarted"), [ADDRESSES[1]]);
+    assert_eq!(recorded("a"), [ADDRESSES[1]], "nothing is new about the primary");
+}
+
+/// It was switched off after it had left, and its primary had hung meanwhile: it was a replica again, and down for good.
+#[test]
+fn a_listed_replica_that_is_silent_is_not_discovered() {
+    let group = group();
+    let mut primary = facts("a", Role::Primary);
+    primary.replicas = vec![ReplicaLine {
+        address: ADDRESSES[1],
+        offset: 100,
+    }];
+    let discovers = |primary: &Facts| {
+        planning(&group, &[(ADDRESSES[0], primary)], |builder| {
+            let mut changes = BTreeMap::new();
+            let mut builder = PlanBuilder::new(builder.scene, builder.memory, NOW);
+            discover(&mut builder, &mut changes);
+            changes.contains_key(&ADDRESSES[1])
+        })
+    };
+    assert!(discovers(&primary));
+    primary.silent_replicas = vec![ADDRESSES[1]];
+    assert!(!discovers(&primary));
+}
+
+struct Regions;
+
+impl crate::planner::Elsewhere for Regions {
+    fn region(&self, address: Address) -> &str {
+        if address == ADDRESSES[0] { "bj" } else { "nj" }
+    }
+}
+
+/// The other region was lost, and the backup was from before the failover. INFO of the new primary came first: it was marked as one that
+/// people had promoted, and then the former primary was named.
+#[test]
+fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven() {
+    let mut promoted = facts("b", Role::Primary);
+    let lineage = promoted.lineage.as_mut().unwrap();
+    (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
+    let is_marked = |unproven, before| {
+        let mut group = Group { unproven, ..group() };
+        let known = Member {
+            promoted: before,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[1], known.clone());
+        let scene = Scene {
+            group: &group,
+            elsewhere: &Regions,
+            ..scene()
+        };
+        is_promoted(&scene, ADDRESSES[1], &known, &promoted)
+    };
+    assert!(!is_marked(true, false));
+    assert!(is_marked(false, false));
+    assert!(is_marked(true, true), "that was on record in the backup");
+}
+
+/// It would count as a member that was restarted, and lose its keys once the primary is proven.
+#[test]
+fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
+    let mut found = facts("of others", Role::Primary);
+    found.lineage.as_mut().unwrap().replid = "theirs".into();
+    (found.keys, found.loaded) = (10, Loaded::Snapshot(0));
+    let recorded = |found: &Facts| {
+        let mut group = Group {
+            unproven: true,
+            ..group()
+        };
+        group.members.insert(ADDRESSES[1], member("b"));
+        let seen = facts("a", Role::Primary);
+        planning(&group, &[(ADDRESSES[0], &seen), (ADDRESSES[1], found)], |builder| {
+            member_by_info(builder, ADDRESSES[1], &member("b"), found)
+        })
+    };
+    assert!(recorded(&found).is_none());
+    found.lineage.as_mut().unwrap().replid2 = Some("data".into());
+    found.loaded = Loaded::Snapshot(10);
+    assert!(recorded(&found).is_some(), "it goes on with the data of the group");
+}

@@ -1,0 +1,75 @@
+//! Reinstates a committed primary that was made a replica, by a delayed order or by hand, when no replica can be
+//! promoted: the primary itself is the candidate. The rest is as in any failover: a committed candidate and process,
+//! one order, one proof. Only the address stays.
+//!
+//! The primary is not ordered back without a commit (*commit before order*), and not preferred to its replicas: they
+//! have the same data, and an operator may have demoted it on purpose. The exception is a primary whose own FAILOVER
+//! lost its target. It has every write, its clients wait, and that FAILOVER never ends.
+
+use cfgserver_model::{Address, Age, Facts, Group, Member, Role, RunId};
+
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{copied_other_data, evidence};
+use crate::planner::stages::no_failover::DEMOTED_MS;
+
+/// Age limit of the INFO that this decision needs.
+const FRESH_MS: Age = 2_000;
+
+/// The recorded primary and its run id, if its own FAILOVER does not end.
+pub(super) fn primary_stuck_in_failover(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
+    let (facts, _) = builder.facts(builder.group.primary)?;
+    let stuck = facts.failing_over == Some(true);
+    stuck.then(|| reinstatable(builder, DEMOTED_MS)).flatten()
+}
+
+/// The recorded primary and its run id, if it has reported `role:slave` for down-after and still has the data.
+pub(super) fn demoted_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
+    let patience_ms = builder.group.config.silence_ms();
+    reinstatable(builder, patience_ms)
+}
+
+/// The same if it has stepped down for a failover of which the state has no record: the nodes were restored in the middle of it.
+pub(super) fn stepped_down_primary(builder: &mut PlanBuilder<'_>) -> Option<(Address, RunId)> {
+    let (facts, _) = builder.facts(builder.group.primary)?;
+    facts.has_stepped_down().then(|| demoted_primary(builder)).flatten()
+}
+
+fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: Age) -> Option<(Address, RunId)> {
+    let primary = builder.group.primary;
+    let (_, since) = builder.memory.demoted.filter(|(address, _)| *address == primary)?;
+    // Its verdict is Down for its role alone; its INFO is checked below.
+    if !builder.is_connected(primary) {
+        return None;
+    }
+    let due = since.plus(patience_ms);
+    if builder.now < due {
+        builder.wake_by(due);
+        return None;
+    }
+    let (facts, at) = builder.facts(primary)?;
+    if at < due || builder.now.since(at) > FRESH_MS {
+        builder.refresh_info_since(due.max(builder.now.minus(FRESH_MS)));
+        builder.wake_by(builder.now.plus(FRESH_MS));
+        return None;
+    }
+    if let Some(failed) = builder.left_out_candidate(primary, &facts.run_id) {
+        builder.wake_by(failed.until);
+        return None;
+    }
+    let member = builder.group.primary_member()?;
+    let foreign = evidence(builder.group, builder.scene.elsewhere, primary, member, &facts).is_some();
+    let ours = member.quarantine.is_none() && member.synced && !foreign;
+    (ours && has_its_data(builder.group, member, &facts)).then(|| (primary, facts.run_id.clone()))
+}
+
+/// *Proven data* for the primary itself, whose record defines the data of the group.
+fn has_its_data(group: &Group, member: &Member, facts: &Facts) -> bool {
+    let same_process = member.run_id.as_ref() == Some(&facts.run_id);
+    let kept = match (&member.lineage, &facts.lineage) {
+        (Some(_), Some(_)) => !copied_other_data(group, Some(member), facts),
+        // Redis before 4 has no replication ids: the data is its own unless it copies another instance.
+        _ => !facts.primary_link_up,
+    };
+    let has_keys = facts.keys > 0 || !member.non_empty;
+    same_process && kept && has_keys && facts.role == Role::Replica && !facts.loading && !facts.is_detached()
+}

@@ -1,0 +1,418 @@
+//! *Careful repair*: a stray master, a replica of the wrong primary, or a returned old primary is made a replica of the
+//! committed primary, but only while that one is certainly healthy. Otherwise the returning instance may have the last
+//! copy of the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Address, Age, Facts, Instant, Role, Verdict};
+use cfgserver_state::Command;
+
+use crate::planner::memory::OrderMemory;
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::identity::{same_replid, was_primary};
+use crate::planner::safety::sync_source::would_lose_foreign_data;
+use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
+use crate::planner::{Order, Scene, keepers, same_process};
+
+/// How long a member that was not the primary recently must have been a master before it is repaired (Sentinel's four
+/// publish periods): an operator who moves the group by hand gets the time to finish.
+const STRAY_MS: Age = 8_000;
+/// How long a replica must have followed an instance that was never the primary of the group before it is repaired.
+const WRONG_PRIMARY_MS: Age = 10_000;
+/// How long repairs wait for an alarm to become an outage. After that the sightings of this node are enough: one node
+/// that cannot reach the primary must not stop repairs for ever.
+const ALARM_MS: Age = 5_000;
+/// How long a repair may take to show its effect.
+const REPAIR_MS: Age = 10_000;
+/// Pause before a failed order is repeated.
+const RETRY_MS: Age = 2_000;
+
+/// What is wrong with a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Deviation {
+    /// It is a master. Or it was one until its own FAILOVER, which does not end: it holds writes back, and would
+    /// release them as a master.
+    StrayMaster,
+    /// It follows another instance.
+    WrongPrimary,
+}
+
+/// Notes since when members do not follow the committed primary. One that was ordered to stays until that is published: it may show
+/// the result before the reply arrives.
+pub(super) fn observe(
+    scene: &Scene<'_>,
+    orders: &BTreeMap<Address, OrderMemory>,
+    wrong_since: &mut BTreeMap<Address, Instant>,
+    now: Instant,
+) {
+    let deviating = deviating_members(scene, now);
+    wrong_since.retain(|address, _| {
+        let order = orders
+            .get(address)
+            .filter(|order| !matches!(order.answer, Some(Err(_))));
+        deviating.contains(address) || order.is_some_and(|order| is_repair(order, scene.group.primary, now))
+    });
+    for address in deviating {
+        wrong_since.entry(address).or_insert(now);
+    }
+}
+
+/// Whether an instance was ordered to copy the primary a short while ago, outside of a failover.
+fn is_repair(memory: &OrderMemory, primary: Address, now: Instant) -> bool {
+    let copies = matches!(memory.order, Order::Follow { primary: followed, .. } if followed == primary);
+    copies && memory.epoch.is_none() && memory.at.plus(REPAIR_MS) > now
+}
+
+/// The members that do not follow the committed primary, as this node sees them.
+fn deviating_members(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
+    let deviation = |address: &Address| {
+        let facts = scene.sightings.get(address)?.facts.as_ref();
+        let facts = facts.filter(|_| scene.takes_orders(*address, now))?;
+        deviation(scene, *address, &scene.with_names_found(facts.clone()))
+    };
+    let ours = |address: &Address| {
+        let member = scene.group.members.get(address);
+        member.is_some_and(|member| member.quarantine.is_none())
+    };
+    scene
+        .group
+        .replicas()
+        .map(|(address, _)| *address)
+        .filter(|address| ours(address) && deviation(address).is_some())
+        .collect()
+}
+
+fn deviation(scene: &Scene<'_>, address: Address, facts: &Facts) -> Option<Deviation> {
+    let group = scene.group;
+    if facts.is_detached() && scene.elsewhere.may_be_from_backup() {
+        // It may have left by plan after the backup. Otherwise the order to detach it came after it had joined again.
+        return None;
+    }
+    if same_process::is_primary_itself(group, &facts.run_id) || scene.is_left_abroad(address, facts) {
+        return None;
+    }
+    if facts.role == Role::Primary || facts.failing_over == Some(true) {
+        // While the record may be old, this may be the primary, or the server of others at a former address.
+        return (!group.unproven).then_some(Deviation::StrayMaster);
+    }
+    let Some(followed) = facts.primary else {
+        // It follows a host name that is not known here, maybe of a primary that is gone.
+        let named = facts.role == Role::Replica && !facts.primary_host.is_empty();
+        let lost = named && !facts.primary_link_up && !facts.sync_in_progress;
+        return lost.then_some(Deviation::WrongPrimary);
+    };
+    if followed == group.primary {
+        return None;
+    }
+    if Source::of(scene, address) == Source::Bridge(followed) {
+        return is_refused(scene, followed, facts).then_some(Deviation::WrongPrimary);
+    }
+    // A replica in sync through an unknown address follows the same primary under another address. A chain through a
+    // replica of this group is repaired, as by Sentinel, and so is one through an instance of another group. Only the
+    // newer replication id counts: replicas of a forgotten former primary still have the older one.
+    let by_another_way = facts.primary_link_up && same_replid(facts.lineage.as_ref(), group.primary_lineage());
+    let known = group.members.contains_key(&followed) || scene.elsewhere.address(group.id, followed).is_some();
+    (known || !by_another_way).then_some(Deviation::WrongPrimary)
+}
+
+/// Whether a replica cannot connect to its bridge, which is well itself: a firewall or another password is between them.
+fn is_refused(scene: &Scene<'_>, bridge: Address, facts: &Facts) -> bool {
+    let source = scene.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
+    let is_well = source
+        .and_then(|seen| seen.facts.as_ref())
+        .is_some_and(|facts| !facts.is_cut_off());
+    let is_trying = facts.is_cut_off() && !facts.is_copying();
+    is_well && is_trying && facts.primary_link_down_ms.is_none_or(|ms| ms >= WRONG_PRIMARY_MS)
+}
+
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let deviating: Vec<(Address, Instant)> = builder
+        .memory
+        .wrong_since
+        .iter()
+        .map(|(at, since)| (*at, *since))
+        .collect();
+    if deviating.is_empty() || builder.group.failover.is_some() {
+        return;
+    }
+    let settled = builder.memory.alarm_at.map(|at| at.plus(ALARM_MS));
+    if let Some(settled) = settled.filter(|at| *at > builder.now) {
+        builder.wake_by(settled);
+    } else {
+        let mut free_slots = free_slots(builder);
+        for (address, since) in deviating {
+            repair(builder, address, since, &mut free_slots);
+        }
+    }
+}
+
+/// How many more replicas may be repaired now (parallel-syncs): each may copy all data from the primary.
+fn free_slots(builder: &PlanBuilder<'_>) -> usize {
+    let copying = |address: &Address, at: &Instant| {
+        let synced = builder.facts(*address).is_some_and(|(facts, _)| facts.primary_link_up);
+        builder.now.since(*at) < REPAIR_MS && !synced
+    };
+    let busy = builder
+        .memory
+        .repaired_at
+        .iter()
+        .filter(|(address, at)| copying(address, at))
+        .count();
+    (builder.group.config.parallel_syncs.max(1) as usize).saturating_sub(busy)
+}
+
+fn repair(builder: &mut PlanBuilder<'_>, address: Address, since: Instant, free_slots: &mut usize) {
+    let Some((facts, facts_at)) = builder.facts(address) else {
+        return;
+    };
+    if order_reply(builder, address) == OrderReply::Handled {
+        return;
+    }
+    let Some(deviation) = deviation(builder.scene, address, &facts) else {
+        return;
+    };
+    if would_lose_foreign_data(builder.group, address, &facts) {
+        return;
+    }
+    let due = due(builder, address, deviation, since, &facts);
+    if builder.now < due {
+        builder.wake_by(due);
+        return;
+    }
+    let Some(run_id) = recorded_process(builder, address) else {
+        return;
+    };
+    if !may_copy_primary(builder, (&facts, facts_at), since) {
+        return;
+    }
+    if deviation == Deviation::WrongPrimary && *free_slots == 0 {
+        builder.wake_by(builder.now.plus(RETRY_MS));
+        return;
+    }
+    let source = match Source::of(builder.scene, address) {
+        Source::Keeper(keeper) if !builder.group.follows_keeper(&facts) => keeper,
+        _ => builder.group.primary,
+    };
+    if order_to_copy(builder, (address, &run_id), source, deviation == Deviation::StrayMaster) {
+        *free_slots = free_slots.saturating_sub(1);
+    }
+}
+
+#[derive(PartialEq, Eq)]
+enum OrderReply {
+    /// The order of this repair has no reply.
+    None,
+    /// It has one, and the next step is planned.
+    Handled,
+}
+
+/// Handles the reply to the order of a repair: a success is committed, so that every node publishes the event.
+fn order_reply(builder: &mut PlanBuilder<'_>, address: Address) -> OrderReply {
+    let primary = builder.group.primary;
+    let Some(memory) = builder
+        .memory
+        .orders
+        .get(&address)
+        .filter(|memory| memory.epoch.is_none())
+    else {
+        return OrderReply::None;
+    };
+    let Order::Follow {
+        disconnect_clients: was_primary,
+        ..
+    } = memory.order
+    else {
+        return OrderReply::None;
+    };
+    match &memory.answer {
+        Some(Ok(_)) if is_repair(memory, primary, builder.now) => {
+            if !builder.proposes() {
+                let (group, on) = builder.target();
+                builder.propose(Command::Repaired {
+                    group,
+                    on,
+                    member: address,
+                    was_primary,
+                });
+                builder.refresh_info_since(builder.now);
+            }
+            OrderReply::Handled
+        }
+        Some(Err(_)) if memory.at.plus(RETRY_MS) > builder.now => {
+            builder.wake_by(memory.at.plus(RETRY_MS));
+            OrderReply::Handled
+        }
+        _ => OrderReply::None,
+    }
+}
+
+fn due(builder: &PlanBuilder<'_>, address: Address, deviation: Deviation, since: Instant, facts: &Facts) -> Instant {
+    let is_joining = builder.group.members.get(&address).is_some_and(|member| member.joining);
+    let patience_ms = match deviation {
+        Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
+        Deviation::StrayMaster => STRAY_MS,
+        Deviation::WrongPrimary if builder.group.follows_keeper(facts) => keepers::UNLINKED_MS,
+        // Others copy it.
+        Deviation::WrongPrimary if builder.group.bridges.contains(&address) => 0,
+        Deviation::WrongPrimary
+            if facts
+                .primary
+                .is_some_and(|followed| was_primary(builder.group, followed)) =>
+        {
+            0
+        }
+        Deviation::WrongPrimary => WRONG_PRIMARY_MS,
+    };
+    let repaired = builder.memory.repaired_at.get(&address);
+    let again = repaired.map_or(Instant(0), |at| at.plus(REPAIR_MS));
+    since.plus(patience_ms).max(again)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+
+    use super::*;
+    use crate::planner::testing::{OtherGroup, scene};
+    use crate::planner::{self, Action, Elsewhere, Memory};
+
+    const NOW: Instant = Instant(1_000_000);
+
+    const UNKNOWN: &str = "192.168.0.9:6379";
+
+    /// The deviation of a replica in sync that follows `followed`.
+    fn deviation_when_following(followed: &str, replid: &str, replid2: Option<&str>) -> Option<Deviation> {
+        let mut group = group();
+        let lineage = group.members.values_mut().next().unwrap().lineage.as_mut().unwrap();
+        lineage.replid = "new".into();
+        lineage.replid2 = Some("old".into());
+        let mut facts = facts("b", Role::Replica);
+        facts.primary = followed.parse().ok();
+        let lineage = facts.lineage.as_mut().unwrap();
+        lineage.replid = replid.into();
+        lineage.replid2 = replid2.map(Into::into);
+        let scene = Scene {
+            group: &group,
+            elsewhere: &OtherGroup,
+            ..scene()
+        };
+        deviation(&scene, ADDRESSES[1], &facts)
+    }
+
+    #[test]
+    fn a_replica_in_sync_under_another_address_of_the_primary_is_left_alone() {
+        assert_eq!(deviation_when_following(UNKNOWN, "new", Some("old")), None);
+        assert_eq!(deviation_when_following(UNKNOWN, "new", None), None);
+    }
+
+    /// Otherwise no leader would ever repair it.
+    #[test]
+    fn a_replica_in_sync_through_an_instance_of_another_group_is_repaired() {
+        let theirs = ADDRESSES[2].to_string();
+        assert_eq!(
+            deviation_when_following(&theirs, "new", Some("old")),
+            Some(Deviation::WrongPrimary)
+        );
+    }
+
+    /// The case of `replicaof redis-master 6379` in a container, after redis-master is gone.
+    #[test]
+    fn a_replica_that_cannot_resolve_its_primary_is_repaired() {
+        let mut facts = facts("b", Role::Replica);
+        (facts.primary, facts.primary_host) = (None, "redis-master".to_owned());
+        assert_eq!(
+            deviation(&scene(), ADDRESSES[1], &facts),
+            None,
+            "the name resolves for the replica"
+        );
+        facts.primary_link_up = false;
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::WrongPrimary));
+        facts.sync_in_progress = true;
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), None);
+    }
+
+    #[test]
+    fn a_former_primary_whose_own_failover_does_not_end_is_repaired() {
+        let mut facts = facts("b", Role::Replica);
+        facts.primary = Some(group().primary);
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), None);
+        facts.failing_over = Some(true);
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::StrayMaster));
+    }
+
+    #[test]
+    fn a_member_that_was_detached_too_late_is_repaired_unless_the_state_is_from_a_backup() {
+        struct Backup;
+        impl Elsewhere for Backup {
+            fn may_be_from_backup(&self) -> bool {
+                true
+            }
+        }
+        let mut facts = facts("b", Role::Replica);
+        facts.primary_link_up = false;
+        (facts.primary_host, facts.primary_port) = (Facts::DETACHED_SERVED.to_string(), 0);
+        facts.primary = Some(Address {
+            ip: Facts::DETACHED_SERVED.into(),
+            port: 0,
+        });
+        assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::WrongPrimary));
+        let restored = Scene {
+            elsewhere: &Backup,
+            ..scene()
+        };
+        assert_eq!(deviation(&restored, ADDRESSES[1], &facts), None);
+    }
+
+    /// RESET had forgotten the former primary, which then came back.
+    #[test]
+    fn a_replica_of_a_forgotten_former_primary_is_repaired() {
+        assert_eq!(
+            deviation_when_following(UNKNOWN, "old", None),
+            Some(Deviation::WrongPrimary)
+        );
+        assert_eq!(
+            deviation_when_following(UNKNOWN, "old", Some("older")),
+            Some(Deviation::WrongPrimary)
+        );
+    }
+
+    /// INFO of the probe was faster than the reply, and nobody was told of the repair.
+    #[test]
+    fn a_repair_is_published_although_its_result_shows_first() {
+        let (primary, replica) = (ADDRESSES[0], ADDRESSES[1]);
+        let mut group = group();
+        group.members.insert(replica, member("b"));
+        let mut memory = Memory::new(NOW);
+        let mut look = |role, now: Instant, change: &dyn Fn(&mut Memory)| {
+            let sightings = [(primary, "a", Role::Primary), (replica, "b", role)];
+            let sightings = sightings.map(|(address, run_id, role)| (address, seen_up(facts(run_id, role), now)));
+            let sightings = BTreeMap::from(sightings);
+            let scene = Scene {
+                group: &group,
+                sightings: &sightings,
+                ..scene()
+            };
+            change(&mut memory);
+            memory.observe(&scene, now);
+            let actions = planner::plan(&scene, &memory, now).actions;
+            let is_repair = |action: &Action| matches!(action, Action::Propose(Command::Repaired { .. }));
+            actions.iter().any(is_repair)
+        };
+        let order = OrderMemory {
+            order: Order::Follow {
+                host: None,
+                primary,
+                disconnect_clients: true,
+            },
+            at: NOW,
+            epoch: None,
+            answer: None,
+        };
+        assert!(!look(Role::Primary, NOW, &|memory| _ =
+            memory.orders.insert(replica, order.clone())));
+        assert!(!look(Role::Replica, NOW.plus(1), &|_| {}), "there is no reply yet");
+        let reply = |memory: &mut Memory| memory.orders.get_mut(&replica).unwrap().answer = Some(Ok(None));
+        assert!(look(Role::Replica, NOW.plus(2), &reply));
+    }
+}

@@ -1,0 +1,10 @@
+//! Checks that protect data, whatever stage plans an order.
+
+pub(super) mod brake;
+pub(super) mod identity;
+pub(super) mod order_guard;
+pub(crate) mod promoted_abroad;
+pub(super) mod returned_primary;
+pub(super) mod returning_link;
+pub(super) mod stranger;
+pub(super) mod sync_source;

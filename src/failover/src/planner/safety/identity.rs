@@ -1,0 +1,186 @@
+//! *Known identity*: detects instances that do not belong to the group, and compares replication ids.
+//!
+//! A restarted process stays a member. The failure to prevent is a reused address: an instance of another group, or an
+//! unknown one, that appears at the address of a member must be reported and never ordered.
+
+use cfgserver_model::{
+    Address, Facts, Group, GroupName, Identity, Lineage, Member, Quarantine, RedisCluster, Role, RunId,
+};
+
+use crate::planner::Elsewhere;
+
+/// Why the instance at `address` does not belong to `group`; `None` without evidence.
+pub(crate) fn evidence(
+    group: &Group,
+    elsewhere: &dyn Elsewhere,
+    address: Address,
+    member: &Member,
+    facts: &Facts,
+) -> Option<Quarantine> {
+    if let Some(why) = claimed_elsewhere(group, elsewhere, address, facts) {
+        return Some(why);
+    }
+    if is_unknown_in_strict_group(group, address, member, &facts.run_id) {
+        return Some("unknown run id (SENTINEL SET name identity open accepts it)".into());
+    }
+    if let Some(other) = data_owner(group, elsewhere, address, member, facts) {
+        let why = format!("its data belongs to group '{other}'");
+        return Some(with_advice(group, address, &why));
+    }
+    // MONITOR named the primary, so its role, replicas and data are no evidence; other checks handle them.
+    if address == group.primary || of_group_lineage(group, member, facts) || group.has_history_of(facts) {
+        return None;
+    }
+    let why = foreign_replication(group, elsewhere, facts)?;
+    Some(with_advice(group, address, &why))
+}
+
+/// Why an instance belongs to another group or to a Redis Cluster. Not even an operator's failover takes it from there.
+pub(crate) fn claimed_elsewhere(
+    group: &Group,
+    elsewhere: &dyn Elsewhere,
+    address: Address,
+    facts: &Facts,
+) -> Option<Quarantine> {
+    if facts.cluster_enabled {
+        return Some(format!("it {}", RedisCluster::NO_GROUP).into());
+    }
+    if let Some(other) = elsewhere.address(group.id, address) {
+        return Some(format!("its address belongs to group '{other}'").into());
+    }
+    let other = elsewhere.run_id(group.id, &facts.run_id)?;
+    Some(format!("its run id belongs to group '{other}'").into())
+}
+
+/// A reason against an instance, and what makes it one of the group all the same: it is one as soon as it follows the primary.
+pub(crate) fn with_advice(group: &Group, address: Address, why: &str) -> Quarantine {
+    let (to, port) = (group.primary.ip, group.primary.port);
+    let command = format!("redis-cli -h {} -p {} REPLICAOF {to} {port}", address.ip, address.port);
+    format!(
+        "{why}; if it belongs to {}, this deletes its keys and adds it: {command}",
+        group.name
+    )
+    .into()
+}
+
+/// Whether the process is unknown in a group with `identity strict`. The first process at the address that MONITOR
+/// named is trusted.
+fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, run_id: &RunId) -> bool {
+    let vouched = address == group.primary && member.run_id.is_none();
+    group.config.identity == Identity::Strict && !vouched && member.run_id.as_ref() != Some(run_id)
+}
+
+/// Whether the data descends from that of the group, or from the recorded data of this member.
+pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) -> bool {
+    let own = member.lineage.as_ref().filter(|_| member.synced);
+    let its = facts.lineage.as_ref();
+    related(its, group.primary_lineage()) || related(its, own) || member.synced && has_id_of_its_own(member, facts)
+}
+
+/// The other group whose data the instance has, if a group has recorded that data.
+pub(crate) fn data_owner(
+    group: &Group,
+    elsewhere: &dyn Elsewhere,
+    address: Address,
+    member: &Member,
+    facts: &Facts,
+) -> Option<GroupName> {
+    if of_group_lineage(group, member, facts) {
+        return None;
+    }
+    // The second id shows where the data of a restarted master comes from. That of a primary does not count: MONITOR may have named an
+    // instance that was split off another group on purpose.
+    let mut ids = facts
+        .lineage
+        .as_ref()?
+        .ids()
+        .take(if address == group.primary { 1 } else { 2 });
+    ids.find_map(|id| elsewhere.replid(group.id, id))
+}
+
+fn foreign_replication(group: &Group, elsewhere: &dyn Elsewhere, facts: &Facts) -> Option<String> {
+    match facts.role {
+        Role::Replica => {
+            let primary = facts.primary?;
+            // Redis before 4 has no replication ids: a replica that follows a member of the group is accepted.
+            // A replica that was restarted still has the address of its keeper.
+            (!is_source_of(group, elsewhere, primary)).then(|| format!("follows {primary}, which is not in this group"))
+        }
+        Role::Primary => {
+            let is_known =
+                |address| group.members.contains_key(address) || elsewhere.outsiders(group.id).contains(address);
+            let unknown = facts.replicas.iter().find(|line| !is_known(&line.address))?;
+            Some(format!("has replica {}, which is not in this group", unknown.address))
+        }
+    }
+}
+
+/// Whether who follows an address gets the data of this group there: from a member, a former primary, or a keeper.
+pub(crate) fn is_source_of(group: &Group, elsewhere: &dyn Elsewhere, address: Address) -> bool {
+    group.has_address(address) || was_primary(group, address) || elsewhere.is_keeper(address)
+}
+
+/// Whether the address was the primary of this group, as far as the remembered switches show. A group that was just split off has none.
+pub(crate) fn was_primary(group: &Group, address: Address) -> bool {
+    let is_being_replaced = group.failover.as_ref().is_some_and(|open| open.old_primary == address);
+    address == group.primary || is_being_replaced || group.switches_from(address).next().is_some()
+}
+
+/// Whether both are known and have the same first replication id now.
+pub(crate) fn same_replid(one: Option<&Lineage>, other: Option<&Lineage>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one.replid == other.replid)
+}
+
+/// Whether the recorded process is a master whose replication id says nothing about the origin of its data. A restarted Redis draws a new
+/// one for its first replica, and Dragonfly and KeyDB at a promotion too, without a second one that shows the origin.
+pub(crate) fn has_id_of_its_own(member: &Member, facts: &Facts) -> bool {
+    let same_process = member.run_id.as_ref() == Some(&facts.run_id);
+    let has_no_origin = member.old.is_some() && facts.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
+    facts.role == Role::Primary
+        && same_process
+        && (has_no_origin || !facts.run_id.is_drawn() || member.lineage.is_none())
+}
+
+/// Whether the instance copied data that is neither the group's nor its own recorded data. A restarted master has a new
+/// id and its own data; a master that is still the recorded process was promoted after such a copy.
+pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &Facts) -> bool {
+    if member.is_some_and(|member| has_id_of_its_own(member, facts)) {
+        return false;
+    }
+    let known = [
+        member.and_then(|member| member.lineage.as_ref()),
+        group.primary_lineage(),
+    ];
+    let its = facts.lineage.as_ref();
+    let is_primary = member.is_some() && member == group.primary_member();
+    let kept = known.into_iter().any(|known| related(its, known)) || is_primary && is_copy_of_replica(group, facts);
+    let on_record = member.is_some_and(|member| member.run_id.as_ref() == Some(&facts.run_id));
+    let copies = facts.role == Role::Replica || on_record;
+    copies && its.is_some() && known.iter().any(Option::is_some) && !kept
+}
+
+/// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
+fn is_copy_of_replica(group: &Group, facts: &Facts) -> bool {
+    // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
+    let source = group.followed_replica(facts);
+    let has_data =
+        |address, replica: &Member| (replica.synced || source == Some(address)) && replica.quarantine.is_none();
+    let mut sources = group
+        .replicas()
+        .filter(|(address, replica)| has_data(**address, replica));
+    sources.any(|(_, replica)| related(facts.lineage.as_ref(), replica.lineage.as_ref()))
+}
+
+/// Whether the instance is loading a copy. Its own data is deleted then, though its lineage is still the old one.
+pub(crate) fn is_loading_copy(facts: &Facts) -> bool {
+    facts.role == Role::Replica && facts.loading
+}
+
+/// Whether both are known and share a replication id.
+pub(crate) fn related(one: Option<&Lineage>, other: Option<&Lineage>) -> bool {
+    one.zip(other).is_some_and(|(one, other)| one.related(other))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

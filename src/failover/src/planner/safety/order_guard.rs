@@ -1,0 +1,329 @@
+//! Checks orders against the committed state, when they are planned and again right before each write: in between an
+//! instance may have been slow or refused the first form of the order, while it or the group changed.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Facts, Failover, FailoverKind, Group, RunId, Sighting, Stage, Timestamp, Verdict};
+
+use crate::planner::Order;
+use crate::planner::safety::identity;
+use crate::planner::safety::stranger::Occupant;
+use crate::planner::safety::sync_source::{has_lost_data, would_lose_foreign_data};
+use crate::planner::same_process::is_primary_itself;
+
+/// The input of the check right before an order is written.
+#[derive(Clone, Copy, Debug)]
+pub struct Read<'a> {
+    /// The last INFO that was read on the connection of the order.
+    pub facts: &'a Facts,
+    /// The wall clock of this node.
+    pub wall: Timestamp,
+}
+
+/// Whether a planned order may still be written, by the committed state, the sightings of this node, and `read`.
+pub fn still_stands(
+    group: &Group,
+    sightings: &BTreeMap<Address, Sighting>,
+    address: Address,
+    read: Read<'_>,
+    run_id: &RunId,
+    order: &Order,
+) -> bool {
+    if broken_rule(group, (address, run_id), Some(read.facts), order, read.wall).is_some() {
+        return false;
+    }
+    match order {
+        // *Proven data*: the candidate was chosen for its data, and may have copied another group's since.
+        Order::Promote => {
+            let seen = sightings.get(&address).and_then(|sighting| sighting.facts.as_deref());
+            let known = [Some(read.facts), seen].into_iter().flatten();
+            let member = group.members.get(&address);
+            let mut same_process = known.filter(|facts| facts.run_id == *run_id);
+            !same_process
+                .any(|facts| identity::copied_other_data(group, member, facts) || identity::is_loading_copy(facts))
+        }
+        // *Known identity*: the data may have come since the order was planned.
+        Order::Follow { .. } if would_lose_foreign_data(group, address, read.facts) => false,
+        Order::Follow { .. } if is_stranger(group, sightings, address, read) => false,
+        // Bridges and keepers pass on the data of the primary. The primary may have been restarted without data after the order was
+        // planned, and the log may have recorded the empty process.
+        Order::Follow { .. } if lacks_source_data(group, sightings, read.facts) => false,
+        // *Careful repair*: no replica is sent to a primary or a bridge that is not seen up, or that was restarted since and may
+        // have come back with less data.
+        Order::Follow { primary: source, .. } => {
+            // What a keeper passes on is that of the primary.
+            let source = if group.keeper == Some(*source) {
+                &group.primary
+            } else {
+                source
+            };
+            let is_as_recorded = sightings.get(source).is_some_and(|seen| {
+                let recorded = group.members.get(source).and_then(|member| member.run_id.as_ref());
+                let as_recorded = |facts: &Facts| recorded == Some(&facts.run_id);
+                seen.verdict == Verdict::Up && seen.facts.as_deref().is_none_or(as_recorded)
+            });
+            is_as_recorded || defects::is_on(Mutation::CarelessRepair)
+        }
+        Order::Hold
+        | Order::Pause { .. }
+        | Order::Unpause
+        | Order::StepDown { .. }
+        | Order::Yield { .. }
+        | Order::TakeBack => true,
+    }
+}
+
+fn lacks_source_data(group: &Group, sightings: &BTreeMap<Address, Sighting>, copier: &Facts) -> bool {
+    let primary = sightings.get(&group.primary).and_then(|seen| seen.facts.as_deref());
+    primary.is_some_and(|primary| has_lost_data(group, primary, Some(copier)))
+        && !defects::is_on(Mutation::CarelessRepair)
+}
+
+fn is_stranger(group: &Group, sightings: &BTreeMap<Address, Sighting>, address: Address, read: Read<'_>) -> bool {
+    let occupant = group.members.get(&address).map(|member| Occupant {
+        group,
+        sightings,
+        now: read.wall,
+        address,
+        member,
+        facts: read.facts,
+    });
+    occupant.and_then(Occupant::why_strange).is_some()
+}
+
+/// The rule that an order would break, as text; `None` if the order is allowed.
+pub(crate) fn broken_rule(
+    group: &Group,
+    (address, run_id): (Address, &RunId),
+    facts: Option<&Facts>,
+    order: &Order,
+    wall: Timestamp,
+) -> Option<&'static str> {
+    let Some(member) = group.members.get(&address) else {
+        return Some("orders are sent to members only");
+    };
+    let promoting = group.failover.as_ref().filter(|open| open.stage == Stage::Promote);
+    // This program has put it behind the keeper, and takes it away again also while automatic failover is off: the primary may refuse
+    // writes until it has that replica.
+    let leaves_keeper = || facts.is_some_and(|facts| group.source_outside(facts).is_some());
+    match order {
+        Order::Promote => {
+            let committed = promoting.is_some_and(|open| open.candidates().any(|one| one == (address, run_id)));
+            (!committed).then_some("only the committed candidate is promoted")
+        }
+        Order::Follow { primary, .. } => {
+            if member.quarantine.is_some() {
+                Some("a quarantined instance is never ordered")
+            } else if *primary != group.primary && !group.bridges.contains(primary) && group.keeper != Some(*primary) {
+                Some("replicas follow the committed primary, a bridge or a keeper only")
+            } else if address == group.primary || address == *primary || is_primary_itself(group, run_id) {
+                Some("the committed primary is not made a replica")
+            } else if group.failover.as_ref().is_some_and(Failover::is_undecided) {
+                Some("no replica is reconfigured while the primary may still change")
+            } else if group.failover.is_none() && group.config.automatic.is_off(wall) && !leaves_keeper() {
+                Some("no instance is repaired while automatic failover is off")
+            } else {
+                None
+            }
+        }
+        Order::Hold => {
+            let is_open = group.failover.is_some() || group.config.automatic.is_off(wall);
+            (address == group.primary || member.quarantine.is_some() || group.bridges.is_empty() || is_open)
+                .then_some("only a replica that is to follow a bridge waits for it")
+        }
+        Order::Pause { .. } if address != group.primary => Some("writes are paused on the primary only"),
+        Order::Pause { .. } if promoting.is_none() => Some("writes are paused before a promotion only"),
+        Order::Pause { .. } | Order::Unpause => None,
+        Order::StepDown { to } | Order::Yield { to, .. } => {
+            let coordinated = promoting.filter(|open| open.kind == FailoverKind::Coordinated);
+            let wanted = |open: &Failover| {
+                let candidate = open.candidate == *to && address != *to;
+                candidate && open.old_primary == address && open.old_run_id.as_ref() == Some(run_id)
+            };
+            (!coordinated.is_some_and(wanted))
+                .then_some("only the primary of a coordinated failover steps down, and for its candidate only")
+        }
+        Order::TakeBack => {
+            let undone = group
+                .failover
+                .as_ref()
+                .filter(|open| matches!(open.stage, Stage::Undo { .. }));
+            let wanted = |open: &Failover| open.old_primary == address && open.old_run_id.as_ref() == Some(run_id);
+            (!undone.is_some_and(wanted))
+                .then_some("an old primary gets its role back only while a coordinated failover is undone")
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::{Automatic, Role};
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_000);
+
+    fn promoting(candidate: Address, run_id: &str) -> Group {
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        group.members.insert(ADDRESSES[2], member("c"));
+        group.failover = Some(Failover {
+            by: None,
+            epoch: 1,
+            kind: FailoverKind::Automatic,
+            candidate,
+            candidate_run_id: RunId::new(run_id),
+            old_primary: ADDRESSES[0],
+            old_run_id: None,
+            opened_at: cfgserver_model::Timestamp(0),
+            twin: None,
+            stage: Stage::Promote,
+        });
+        group
+    }
+
+    /// The order to follow the first primary.
+    fn follow() -> Order {
+        Order::Follow {
+            host: None,
+            primary: ADDRESSES[0],
+            disconnect_clients: false,
+        }
+    }
+
+    fn is_allowed(group: &Group, address: Address, run_id: &str, order: &Order) -> bool {
+        let read = facts(run_id, Role::Replica);
+        let read = Read {
+            facts: &read,
+            wall: NOW,
+        };
+        still_stands(group, &BTreeMap::new(), address, read, &RunId::new(run_id), order)
+    }
+
+    /// The first form of the order was delayed and refused. Before the bare form is sent, the candidate may have copied
+    /// the primary that had lost its data.
+    #[test]
+    fn a_candidate_that_copied_other_data_does_not_get_the_second_form_of_the_order() {
+        let open = promoting(ADDRESSES[1], "b");
+        let (own, mut other) = (facts("b", Role::Replica), facts("b", Role::Replica));
+        other.lineage.as_mut().unwrap().replid = "fresh".into();
+        let is_allowed = |read: &Facts, probed: &Facts| {
+            let seen = Sighting {
+                facts: Some(Arc::new(probed.clone())),
+                ..Sighting::default()
+            };
+            let sightings = BTreeMap::from([(ADDRESSES[1], seen)]);
+            let read = Read { facts: read, wall: NOW };
+            still_stands(&open, &sightings, ADDRESSES[1], read, &RunId::new("b"), &Order::Promote)
+        };
+        assert!(is_allowed(&own, &own));
+        assert!(!is_allowed(&other, &own), "read on the connection of the order");
+        assert!(!is_allowed(&own, &other), "seen by the probe");
+        let mut loads = own.clone();
+        loads.loading = true;
+        assert!(!is_allowed(&loads, &own), "it may be loading a copy of other data");
+        // It was promoted by hand after the copy.
+        other.role = Role::Primary;
+        assert!(!is_allowed(&own, &other), "promoted since");
+        other.run_id = RunId::new("before");
+        assert!(is_allowed(&own, &other), "INFO of another process does not count");
+    }
+
+    /// A candidate that was slow to refuse the first form of the order must not get the second one after the failover
+    /// was given up.
+    #[test]
+    fn an_order_to_promote_is_allowed_while_its_failover_is_open() {
+        let open = promoting(ADDRESSES[1], "b");
+        assert!(is_allowed(&open, ADDRESSES[1], "b", &Order::Promote));
+        assert!(!is_allowed(&open, ADDRESSES[1], "restarted", &Order::Promote));
+        assert!(!is_allowed(&open, ADDRESSES[2], "c", &Order::Promote));
+        let mut aborted = open;
+        aborted.failover = None;
+        assert!(!is_allowed(&aborted, ADDRESSES[1], "b", &Order::Promote));
+    }
+
+    #[test]
+    fn no_replica_is_sent_to_a_primary_that_is_not_seen() {
+        let mut group = promoting(ADDRESSES[1], "b");
+        group.failover = None;
+        let follow = follow();
+        assert!(broken_rule(&group, (ADDRESSES[1], &RunId::new("b")), None, &follow, NOW).is_none());
+        assert!(!is_allowed(&group, ADDRESSES[1], "b", &follow));
+    }
+
+    /// The new primary may be restarted without its data right after the switch, before the bare form of the order is
+    /// sent.
+    #[test]
+    fn no_replica_is_sent_to_a_primary_that_has_lost_its_data() {
+        let mut group = promoting(ADDRESSES[1], "b");
+        group.failover = None;
+        let follow = follow();
+        let is_allowed = |run_id: &str, keys: u64, replid: &str| {
+            let mut primary = facts(run_id, Role::Primary);
+            primary.keys = keys;
+            primary.lineage.as_mut().unwrap().replid = replid.into();
+            let seen = Sighting {
+                verdict: Verdict::Up,
+                facts: Some(Arc::new(primary)),
+                ..Sighting::default()
+            };
+            let read = facts("b", Role::Replica);
+            let read = Read {
+                facts: &read,
+                wall: NOW,
+            };
+            let sightings = BTreeMap::from([(ADDRESSES[0], seen)]);
+            still_stands(&group, &sightings, ADDRESSES[1], read, &RunId::new("b"), &follow)
+        };
+        assert!(is_allowed("a", 1, "data"));
+        assert!(is_allowed("a", 0, "data"), "its clients deleted everything");
+        assert!(!is_allowed("restarted", 0, "fresh"));
+        assert!(!is_allowed("a", 0, "fresh"), "that is on record by now");
+        assert!(
+            !is_allowed("restarted", 1, "data"),
+            "it may have less than the replicas"
+        );
+    }
+
+    #[test]
+    fn no_instance_is_repaired_while_automatic_failover_is_off() {
+        let follow = Order::Follow {
+            primary: ADDRESSES[0],
+            host: None,
+            disconnect_clients: true,
+        };
+        let allowed = |automatic| {
+            let mut group = promoting(ADDRESSES[1], "b");
+            group.failover = None;
+            group.config.automatic = automatic;
+            broken_rule(&group, (ADDRESSES[1], &RunId::new("b")), None, &follow, NOW).is_none()
+        };
+        assert!(allowed(Automatic::On));
+        assert!(!allowed(Automatic::Off));
+        assert!(!allowed(Automatic::OffUntil(Timestamp(NOW.0 + 1))));
+        assert!(allowed(Automatic::OffUntil(NOW)), "maintenance is over");
+    }
+
+    #[test]
+    fn a_replica_leaves_its_former_keeper_while_automatic_failover_is_off() {
+        let keeper: Address = "10.0.0.9:6390".parse().unwrap();
+        let allowed = |followed, present| {
+            let mut group = promoting(ADDRESSES[1], "b");
+            (group.failover, group.keeper) = (None, present);
+            group.config.automatic = Automatic::Off;
+            let mut replica = facts("b", Role::Replica);
+            replica.primary = followed;
+            let to = (ADDRESSES[1], &replica.run_id);
+            broken_rule(&group, to, Some(&replica), &follow(), NOW).is_none()
+        };
+        assert!(allowed(Some(keeper), None));
+        assert!(!allowed(Some(keeper), Some(keeper)), "it is in place");
+        assert!(!allowed(Some(ADDRESSES[2]), None), "an operator may have told it so");
+        assert!(!allowed(None, None));
+    }
+}

@@ -1,0 +1,160 @@
+//! An instance in another region that was promoted while it copied the primary: by people, or by the nodes of a cluster that has
+//! taken that region over and is out of sight now. What it has accepted since is nowhere else, so no node takes it back by itself.
+
+use cfgserver_model::{Address, Facts, Group, Lineage, Member, OldCopy, Role, Timestamp};
+
+use crate::planner::Elsewhere;
+use crate::planner::data::estimate::LONG_AGO_MS;
+
+/// Whether this master was promoted in another region than that of the primary, and not as the candidate of a failover of this
+/// cluster. That is on record, because the primary and the instance itself may be restarted since, and have other replication ids.
+pub fn is_promoted_abroad(
+    group: &Group,
+    elsewhere: &dyn Elsewhere,
+    address: Address,
+    facts: &Facts,
+    now: Timestamp,
+) -> bool {
+    let given_up = group.given_up.get(&address);
+    let is_own = given_up.is_some_and(|at| now.0.saturating_sub(at.0) < LONG_AGO_MS);
+    let member = group.members.get(&address).filter(|_| facts.role == Role::Primary);
+    let member = member.filter(|_| !was_replaced(group, facts));
+    elsewhere.are_apart(group.primary, address)
+        && member.is_some_and(|member| stays_promoted(member, facts) || !is_own && has_left(group, member, facts))
+}
+
+/// Whether the primary has gone on with the history of this master: it is a former primary, also if the record is from a backup in which it
+/// was a replica.
+fn was_replaced(group: &Group, facts: &Facts) -> bool {
+    let left = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
+    left.is_some() && left == facts.lineage.as_ref().map(|lineage| &lineage.replid)
+}
+
+/// A promoted instance that is restarted without its data has nothing to keep.
+fn stays_promoted(member: &Member, facts: &Facts) -> bool {
+    let has_its_data = member.run_id.as_ref() == Some(&facts.run_id) || facts.keys > 0 || facts.loading;
+    member.promoted && has_its_data
+}
+
+/// Whether a master has left the history of the group, as the process on record. A former primary has not, and neither has an
+/// instance that was restarted without its configuration.
+fn has_left(group: &Group, member: &Member, facts: &Facts) -> bool {
+    // A former primary that has not been in sync since the last switch.
+    let switched_at = group.switches.last().map_or(Timestamp(0), |switch| switch.at);
+    let is_promoted = |member: &&Member| match member.old {
+        Some(OldCopy::Restarted) => false,
+        Some(OldCopy::Since(since)) => since > switched_at,
+        None => true,
+    };
+    let left = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+    let is_left = |lineage: &Lineage| Some(&lineage.replid) == left;
+    // Until now it was a replica with this id, whatever has become of its primary.
+    let had_it = member.synced && member.lineage.as_ref().is_some_and(is_left);
+    let left_primary = group.primary_lineage().is_some_and(is_left) && is_promoted(&member);
+    member.run_id.as_ref() == Some(&facts.run_id) && (had_it || left_primary)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_000);
+
+    struct Regions(&'static str);
+
+    impl Elsewhere for Regions {
+        fn region(&self, address: Address) -> &str {
+            if address == ADDRESSES[0] { "bj" } else { self.0 }
+        }
+    }
+
+    #[test]
+    fn only_one_that_was_promoted_in_another_region_is_left_alone() {
+        let mut group = group();
+        group.members.insert(ADDRESSES[1], member("b"));
+        let is_left_alone = |region, change: fn(&mut Facts)| {
+            let mut promoted = facts("b", Role::Primary);
+            let lineage = promoted.lineage.as_mut().unwrap();
+            (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
+            change(&mut promoted);
+            is_promoted_abroad(&group, &Regions(region), ADDRESSES[1], &promoted, NOW)
+        };
+        assert!(is_left_alone("nj", |_| {}));
+        assert!(!is_left_alone("bj", |_| {}));
+        assert!(!is_left_alone("", |_| {}));
+        let restarted = |facts: &mut Facts| facts.run_id = cfgserver_model::RunId::new("another");
+        assert!(!is_left_alone("nj", restarted));
+        // The backup is from before both switches: the one that made it the primary, and the one that replaced it.
+        let mut since = group.clone();
+        since.members.get_mut(&ADDRESSES[0]).unwrap().lineage = Some(Lineage {
+            replid: "newest".into(),
+            replid2: Some("new".into()),
+        });
+        for promoted in [false, true] {
+            since.members.get_mut(&ADDRESSES[1]).unwrap().promoted = promoted;
+            let mut replaced = facts("b", Role::Primary);
+            let lineage = replaced.lineage.as_mut().unwrap();
+            (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
+            assert!(!is_promoted_abroad(
+                &since,
+                &Regions("nj"),
+                ADDRESSES[1],
+                &replaced,
+                NOW
+            ));
+        }
+        let former = |facts: &mut Facts| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
+        assert!(!is_left_alone("nj", former));
+        let mut promoted = facts("b", Role::Primary);
+        let lineage = promoted.lineage.as_mut().unwrap();
+        (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
+        let mut is_left_alone = |old, given_up: &[Address]| {
+            // What it was when it was recorded as a master.
+            let member = group.members.get_mut(&ADDRESSES[1]).unwrap();
+            (member.old, member.lineage) = (old, promoted.lineage.clone());
+            group.given_up = given_up.iter().map(|address| (*address, NOW)).collect();
+            is_promoted_abroad(&group, &Regions("nj"), ADDRESSES[1], &promoted, NOW)
+        };
+        assert!(is_left_alone(None, &[]));
+        assert!(!is_left_alone(Some(OldCopy::Restarted), &[]));
+        let never = Some(OldCopy::Since(Timestamp(0)));
+        assert!(!is_left_alone(never, &[]), "not in sync since the last switch");
+        assert!(!is_left_alone(None, &[ADDRESSES[1]]), "the order may be our own");
+    }
+
+    /// The record has what it followed until now, and then that it was promoted.
+    #[test]
+    fn it_is_left_alone_whatever_was_restarted_meanwhile() {
+        let mut group = group();
+        let replica = member("b");
+        group.members.insert(ADDRESSES[1], replica.clone());
+        let fresh = |replid: &str| {
+            Some(Lineage {
+                replid: replid.into(),
+                replid2: None,
+            })
+        };
+        group.members.get_mut(&ADDRESSES[0]).unwrap().lineage = fresh("of the restarted primary");
+        let mut promoted = facts("b", Role::Primary);
+        let lineage = promoted.lineage.as_mut().unwrap();
+        (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
+        let is_left_alone =
+            |group: &Group, facts: &Facts| is_promoted_abroad(group, &Regions("nj"), ADDRESSES[1], facts, NOW);
+        assert!(is_left_alone(&group, &promoted));
+        let recorded = Member {
+            promoted: true,
+            lineage: promoted.lineage.clone(),
+            ..replica
+        };
+        group.members.insert(ADDRESSES[1], recorded);
+        let mut restarted = promoted.clone();
+        restarted.run_id = cfgserver_model::RunId::new("restarted");
+        restarted.lineage = fresh("another");
+        assert!(is_left_alone(&group, &restarted));
+        restarted.keys = 0;
+        assert!(!is_left_alone(&group, &restarted), "it has lost its data");
+    }
+}

@@ -1,0 +1,264 @@
+//! Failover from a primary that restarted empty or with an old snapshot, while a replica has more. The replicas would copy it within
+//! seconds, so neither down-after nor the brake on flapping delays this.
+//!
+//! | the primary | a replica has more if |
+//! |---|---|
+//! | loaded nothing | it still has the group's keys |
+//! | shows where its snapshot ends (Redis 7.0 and later) | it has more of the stream than clients have written since |
+//! | shows no history | it was in sync, and has clearly more lasting keys ([`estimate`]) |
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, Age, Aof, Facts, FailoverKind, Instant, LeftAlone, Lineage, Loaded, Member, Role, RunId,
+};
+
+use crate::planner::candidates::selection::{Purpose, select};
+use crate::planner::data::estimate::{self, FEW_KEYS, MOMENT_MS, lasting};
+use crate::planner::data::{Replica, freshness, recent_key_counts, waiting};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::record_members::{in_sync, kept_its_data};
+use crate::planner::safety::identity::{related, same_replid};
+use crate::planner::stages::no_failover;
+use crate::planner::{Memory, Scene, Unfit, host_names, maintenance};
+
+/// How long to wait for fresh INFO of the replicas.
+const FRESH_WITHIN_MS: Age = 500;
+
+/// A primary that may have less than its replicas: it is another process than on record, or was promoted with an old copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Returned {
+    /// When this leader noticed.
+    pub(crate) at: Instant,
+    is_restarted: bool,
+    /// It has neither keys nor the history of the group, which had keys.
+    pub(crate) is_emptied: bool,
+    run_id: RunId,
+    began_empty: bool,
+    /// All its keys may be from clients: its version does not show more.
+    may_be_new: bool,
+    /// Its replication ids at that moment, and the last byte of the history that it had when it was started or promoted. Redis
+    /// forgets both when the first replica comes to a process that has never been connected.
+    lineage: Option<Lineage>,
+    end: Option<u64>,
+}
+
+impl Returned {
+    /// The state of this at `now`, given what it was before.
+    pub(crate) fn observe(known: Option<Self>, scene: &Scene<'_>, primary: &Facts, now: Instant) -> Option<Self> {
+        let group = scene.group;
+        let member = group.primary_member()?;
+        // The last INFO at an address that the primary has just got is that of its former owner.
+        let is_recorded_for = |other: &Member| other.run_id.as_ref() == Some(&primary.run_id);
+        if primary.run_id.is_drawn() && group.replicas().any(|(_, other)| is_recorded_for(other)) {
+            return None;
+        }
+        // Keys may have expired or been deleted since a file was loaded. A snapshot shows its place, if only in the timeline of a process
+        // that nobody saw; an append-only file has no history.
+        let place = primary.fork_position().map(|fork| fork.offset);
+        let has_history = place.is_some() || related(group.primary_lineage(), primary.lineage.as_ref());
+        let has_nothing = primary.keys == 0 && primary.aof != Aof::InUse && !has_history;
+        // Without a run id only the replication id shows a restart.
+        let is_restarted = member.was_restarted(primary) || has_nothing && !primary.run_id.is_drawn();
+        let is_emptied = is_restarted && has_nothing && member.non_empty;
+        let is_compared = match group.config.left_alone(scene.times.wall) {
+            Some(LeftAlone::Observed) => false,
+            // An operator may have put a backup in place of the data.
+            Some(LeftAlone::FailoverOff(_)) => is_emptied,
+            None => is_emptied || (is_restarted || member.old.is_some()) && !defects::is_on(Mutation::OldSnapshotStays),
+        };
+        // The process of a quarantined primary is never recorded.
+        if !is_compared
+            || primary.loading
+            || primary.role != Role::Primary
+            || member.quarantine.is_some() && !is_emptied
+        {
+            return None;
+        }
+        let first = || Self {
+            at: now,
+            is_restarted,
+            is_emptied,
+            run_id: primary.run_id.clone(),
+            began_empty: is_emptied || is_restarted && primary.loaded_nothing() && place.is_none(),
+            may_be_new: is_restarted && estimate::may_have_started_empty(primary),
+            lineage: primary.lineage.clone(),
+            // A snapshot without a place is from before the first replica came.
+            end: place.or(matches!(primary.loaded, Loaded::Snapshot(_)).then_some(0)),
+        };
+        let known = known.filter(|known| known.run_id == primary.run_id);
+        Some(Self {
+            is_emptied,
+            ..known.unwrap_or_else(first)
+        })
+    }
+}
+
+/// Opens a failover to the replica with most of the history, if the primary is back with less. Returns whether anything else
+/// has to wait for that decision.
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) -> bool {
+    let Some(since) = builder.memory.returned.as_ref().map(|returned| returned.at) else {
+        return false;
+    };
+    builder.open_links_early();
+    builder.refresh_info_since(since);
+    let deadline = since.plus(FRESH_WITHIN_MS);
+    if no_failover::waits_for_info(builder, since, deadline) {
+        return true;
+    }
+    // The process may belong to another pod, and the primary be at a new address.
+    if builder.now < deadline && host_names::may_have_moved(builder, builder.group.primary) {
+        builder.wake_by(deadline);
+        return true;
+    }
+    let selection = select(builder.scene, builder.memory, Purpose::Returned { since }, builder.now);
+    let Some((candidate, run_id)) = selection.chosen else {
+        no_failover::wake_for_failed_candidates(builder);
+        return false;
+    };
+    no_failover::open(builder, FailoverKind::Emptied, candidate, run_id);
+    true
+}
+
+/// Whether the primary has less than a replica that is there.
+pub(crate) fn is_suspected(builder: &PlanBuilder<'_>) -> bool {
+    let has_more =
+        |(address, member): (&Address, &Member)| builder.is_connected(*address) && had_more(builder, *address, member);
+    builder.memory.returned.is_some() && builder.group.replicas().any(has_more)
+}
+
+/// Whether the new process of the primary stays off the record, because a replica may yet replace it. No replica is sent to it meanwhile.
+pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
+    let (group, returned) = (builder.group, builder.memory.returned.as_ref());
+    let Some(returned) = returned.filter(|returned| returned.is_restarted || group.failover.is_none()) else {
+        return false;
+    };
+    let limit = returned.at.plus(Memory::back_within_ms(group));
+    let copies = || {
+        group
+            .replicas()
+            .filter(|(_, member)| member.synced && member.quarantine.is_none())
+    };
+    if copies().any(|(address, member)| is_back(builder, *address, member, returned)) {
+        return true;
+    }
+    let waits =
+        builder.now < limit && copies().any(|(address, member)| may_return(builder, *address, member, returned.at));
+    if waits {
+        builder.wake_by(limit);
+    }
+    waits
+}
+
+/// Whether a replica is awaited without a limit: it is loading, or has more and goes on record first or waits for the end of maintenance.
+fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returned: &Returned) -> bool {
+    let Some((facts, _)) = builder.facts(address).filter(|_| builder.is_connected(address)) else {
+        return false;
+    };
+    if facts.loading {
+        return member.was_restarted(&facts) || returned.is_emptied;
+    }
+    (member.was_restarted(&facts) || maintenance::is_on(builder.scene)) && had_more(builder, address, member)
+}
+
+/// Whether a replica has a complete copy of the primary that is not on record yet, or of its process before the restart.
+pub(crate) fn is_copied_by(builder: &PlanBuilder<'_>, replica: &Facts) -> bool {
+    let primary = builder
+        .facts(builder.group.primary)
+        .filter(|_| builder.memory.returned.is_some());
+    let mut timelines = primary
+        .iter()
+        .flat_map(|(primary, _)| &primary.lineage)
+        .flat_map(Lineage::ids);
+    timelines.any(|replid| freshness::is_complete_copy(replid, replica))
+}
+
+/// Whether a replica that does not answer, or has just failed as a candidate, may have more than the primary, which came back at `since`.
+fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, since: Instant) -> bool {
+    // A node that was just started does not know what the replica had.
+    let facts = builder.facts(address);
+    let may_have_more = facts.is_none() || had_more(builder, address, member);
+    if !builder.is_connected(address) {
+        let was_lost = builder.memory.was_lost_with_primary(builder.scene, address, since);
+        return may_have_more && was_lost && !waiting::is_gone_with_its_data(builder, address);
+    }
+    facts.is_none_or(|(facts, at)| {
+        // One that replies again counts as up with its next reply.
+        let is_passed_over = !builder.sees_up(address) || builder.left_out_candidate(address, &facts.run_id).is_some();
+        at < since || is_passed_over && may_have_more
+    })
+}
+
+/// Whether a replica had more by its last INFO.
+fn had_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
+    let has_more = |facts: &Facts| check(builder, Replica { address, member, facts }).is_ok();
+    builder.facts(address).is_some_and(|(facts, _)| has_more(&facts))
+}
+
+/// Checks that a replica has more of the group's history than the primary.
+pub(crate) fn check(builder: &PlanBuilder<'_>, rival: Replica<'_>) -> Result<(), Unfit> {
+    let primary = builder
+        .facts(builder.group.primary)
+        .zip(builder.memory.returned.as_ref());
+    match primary {
+        _ if !rival.member.synced => Err(Unfit::NeverInSync),
+        _ if freshness::is_leftover(builder, rival) => Err(Unfit::Leftover),
+        Some(((primary, _), returned)) if has_more(builder, rival, &primary, returned) => Ok(()),
+        _ => Err(Unfit::NothingMore),
+    }
+}
+
+fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &Facts, returned: &Returned) -> bool {
+    let (group, member, replica) = (builder.group, rival.member, rival.facts);
+    let copies_it = match &replica.lineage {
+        Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()),
+        None => primary.keys > 0 && (replica.keys <= primary.keys || returned.began_empty && in_sync(group, replica)),
+    };
+    // An instance that was promoted in another region has more itself.
+    let source = group
+        .followed_replica(replica)
+        .and_then(|source| group.members.get(&source));
+    if copies_it || replica.keys == 0 || replica.loading || source.is_some_and(|source| source.promoted) {
+        return false;
+    }
+    // Clients write to the primary meanwhile: it stays if they have had the time to write more than they would get back.
+    let written_keys = match primary.loaded {
+        _ if returned.began_empty => primary.keys,
+        Loaded::Snapshot(keys) => primary.keys.saturating_sub(keys),
+        _ => 0,
+    };
+    let served_ms = builder.now.since(returned.at).max(primary.uptime_s * 1_000);
+    // Where the version does not show that it started empty, it may have loaded the replica's few jobs and finished them.
+    let may_be_done = !primary.loaded_nothing() && replica.keys < FEW_KEYS;
+    if replica.keys <= written_keys && (served_ms > MOMENT_MS || may_be_done) {
+        return false;
+    }
+    // A primary that serves is not replaced by stale data.
+    let has_served =
+        returned.may_be_new || returned.began_empty || returned.end.is_some_and(|end| primary.primary_offset > end);
+    if has_served && !returned.is_emptied && freshness::lags_too_far(builder, rival) {
+        return false;
+    }
+    if returned.began_empty {
+        return kept_its_data(builder, member, replica);
+    }
+    let is_newest = same_replid(replica.lineage.as_ref(), group.primary_lineage());
+    let Some(end) = returned.end else {
+        let was_in_sync = member.old.is_none() && !member.was_restarted(replica);
+        let has_lost_keys = estimate::has_lost_keys(primary, replica, &recent_key_counts(builder), returned.may_be_new);
+        return (was_in_sync || returned.may_be_new) && is_newest && has_lost_keys;
+    };
+    // Offsets continue over switches. A replica that restarted as a master has the stream up to its own fork.
+    let origin = returned.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+    let mut positions = replica.position().into_iter().chain(replica.fork_position());
+    let has = positions
+        .find(|at| is_newest || Some(&at.replid) == origin)
+        .map_or(0, |at| at.offset);
+    let written = primary.primary_offset.saturating_sub(end);
+    // A replica that was promoted by hand has no backlog, so only its keys show that clients have written to it.
+    let was_written_to = replica.role == Role::Primary && !member.promoted && lasting(replica) > lasting(primary);
+    has.saturating_sub(end) > written || written == 0 && has >= end.max(1) && was_written_to
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,284 @@
+use std::collections::BTreeMap;
+
+use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+use cfgserver_model::{Group, LinkState, OldCopy, Sighting, Verdict};
+
+use super::*;
+use crate::planner::testing::scene;
+
+const NOW: Instant = Instant(1_000_000);
+
+/// Whether the replica has more than a primary that came back with its snapshot, which ends at offset 50.
+fn more(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
+    more_in(group(), change)
+}
+
+fn more_in(mut group: Group, change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
+    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    (primary.primary_offset, primary.second_offset) = (50, 51);
+    primary.lineage = Some(Lineage {
+        replid: "fresh".into(),
+        replid2: Some("data".into()),
+    });
+    (primary.keys, replica.keys) = (60, 100);
+    let mut known = member("b");
+    change(&mut primary, &mut replica, &mut known);
+    group.members.insert(ADDRESSES[1], known.clone());
+    let scene = Scene {
+        group: &group,
+        sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, NOW))]),
+        ..scene()
+    };
+    let mut memory = Memory::new(NOW);
+    memory.observe(&scene, NOW);
+    let (address, member, facts) = (ADDRESSES[1], &known, &replica);
+    check(
+        &PlanBuilder::new(&scene, &memory, NOW),
+        Replica { address, member, facts },
+    )
+    .is_ok()
+}
+
+/// A new leader saw the replicas as down for a moment, and put the primary on record in that moment.
+#[test]
+fn a_replica_that_replies_again_is_waited_for() {
+    let mut group = group();
+    group.members.insert(ADDRESSES[1], member("b"));
+    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    (primary.keys, primary.second_offset, replica.keys) = (10, 0, 100);
+    primary.lineage.as_mut().unwrap().replid = "fresh".into();
+    let waits = |verdict| {
+        let seen = Sighting {
+            verdict,
+            ..seen_up(replica.clone(), NOW)
+        };
+        let scene = Scene {
+            group: &group,
+            sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary.clone(), NOW)), (ADDRESSES[1], seen)]),
+            ..scene()
+        };
+        let mut memory = Memory::new(NOW);
+        memory.observe(&scene, NOW);
+        is_undecided(&mut PlanBuilder::new(&scene, &memory, NOW))
+    };
+    assert!(waits(Verdict::Down { since: NOW }));
+    assert!(!waits(Verdict::Up), "it is compared now");
+}
+
+/// Whether an emptied primary stays off the record, `after_ms` after it was noticed.
+fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut Facts)) -> bool {
+    let mut group = group();
+    group.members.insert(ADDRESSES[1], member("b"));
+    let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
+    (primary.keys, primary.primary_offset) = (0, 0);
+    primary.lineage.as_mut().unwrap().replid = "fresh".into();
+    change(&mut replica);
+    let now = NOW.plus(after_ms);
+    let mut replica = seen_up(replica, now);
+    if verdict.is_down() {
+        (replica.verdict, replica.link) = (verdict, LinkState::Disconnected);
+    }
+    let scene = Scene {
+        group: &group,
+        sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, now)), (ADDRESSES[1], replica)]),
+        ..scene()
+    };
+    let mut memory = Memory::new(Instant(0));
+    memory.observe(&scene, NOW);
+    is_undecided(&mut PlanBuilder::new(&scene, &memory, now))
+}
+
+#[test]
+fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
+    let later = Memory::back_within_ms(&group());
+    let loading = |facts: &mut Facts| (facts.loading, facts.keys) = (true, 0);
+    assert!(is_awaited(Verdict::Up, later, loading), "it has much to load");
+    let restarted = |facts: &mut Facts| facts.run_id = RunId::new("b, restarted");
+    assert!(is_awaited(Verdict::Up, 1_000, restarted));
+    let away = Verdict::Down { since: NOW };
+    assert!(is_awaited(away, 1_000, |_| {}));
+    assert!(!is_awaited(away, later, |_| {}), "the wait is over");
+    let long_gone = Verdict::Down {
+        since: NOW.minus(60_000),
+    };
+    assert!(!is_awaited(long_gone, 1_000, |_| {}));
+    assert!(!is_awaited(away, 1_000, |facts| facts.keys = 0));
+    let copies = |facts: &mut Facts| (facts.keys, facts.sync_in_progress) = (0, true);
+    assert!(!is_awaited(Verdict::Up, 1_000, copies));
+}
+
+#[test]
+fn an_emptied_primary_is_replaced_by_an_old_copy_and_not_by_a_replica_that_has_nothing() {
+    let replaces = |change: fn(&mut Facts, &mut Member)| {
+        more(|primary, replica, known| {
+            (primary.keys, primary.primary_offset, primary.second_offset) = (0, 0, 0);
+            primary.lineage.as_mut().unwrap().replid2 = None;
+            change(replica, known);
+        })
+    };
+    assert!(replaces(|replica, known| {
+        (replica.run_id, known.old) = (RunId::new("restarted too"), Some(OldCopy::Restarted));
+        (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
+    }));
+    assert!(!replaces(|replica, _| (replica.replica_offset, replica.keys) = (0, 0)));
+}
+
+#[test]
+fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
+    assert!(more(|_, _, _| {}));
+    assert!(
+        !more(|_, replica, _| replica.replica_offset = 50),
+        "it was stopped in order"
+    );
+    assert!(more(|_, replica, _| replica.replica_offset = 51));
+    assert!(!more(|_, replica, _| replica.keys = 0));
+    assert!(
+        !more(|primary, replica, _| replica.lineage.clone_from(&primary.lineage)),
+        "it has copied the primary already"
+    );
+    assert!(
+        more(|_, replica, _| replica.replica_offset = Facts::NO_OFFSET),
+        "a new copy has begun, and the old one is still there"
+    );
+    assert!(
+        !more(|primary, _, _| primary.primary_offset = 100),
+        "clients have written more since than it would lose"
+    );
+}
+
+/// An instance saves each copy that it gets, also that of a group without keys. After a power cut that is its last snapshot.
+#[test]
+fn a_primary_that_came_back_with_a_snapshot_without_keys_is_compared_too() {
+    let without_keys = |primary: &mut Facts| (primary.keys, primary.loaded) = (0, Loaded::Snapshot(0));
+    assert!(more(|primary, _, _| without_keys(primary)));
+    assert!(
+        !more(|primary, replica, _| {
+            without_keys(primary);
+            replica.replica_offset = 50;
+        }),
+        "clients had deleted all keys, which the replica has not noticed"
+    );
+}
+
+/// After a power cut, clients write to the primary before its replica is back.
+#[test]
+fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
+    let restarted = |loaded, change: fn(&mut Facts, &mut Facts)| {
+        more(|primary, replica, known| {
+            primary.lineage.as_mut().unwrap().replid2 = None;
+            (primary.second_offset, primary.loaded, primary.keys) = (0, loaded, 70);
+            replica.run_id = RunId::new("restarted too");
+            known.old = Some(OldCopy::Restarted);
+            change(primary, replica);
+        })
+    };
+    assert!(restarted(Loaded::Snapshot(0), |_, _| {}));
+    assert!(
+        restarted(Loaded::Snapshot(0), |primary, _| primary.keys = 101),
+        "the keys of its first seconds"
+    );
+    assert!(
+        !restarted(Loaded::Snapshot(0), |primary, _| (primary.keys, primary.uptime_s) =
+            (101, 6)),
+        "more than it would get back"
+    );
+    let other = |_: &mut Facts, replica: &mut Facts| replica.lineage.as_mut().unwrap().replid = "fresh".into();
+    assert!(
+        !restarted(Loaded::Snapshot(0), other),
+        "it has copied the primary already"
+    );
+    let from_log = |_: &mut Facts, replica: &mut Facts| {
+        replica.lineage.as_mut().unwrap().replid = "drawn at its start".into();
+        (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
+        replica.replica_offset = Facts::NO_OFFSET;
+    };
+    assert!(restarted(Loaded::Snapshot(0), from_log), "it has an append-only file");
+    assert!(
+        restarted(Loaded::Snapshot(65), |_, _| {}),
+        "its snapshot is from before the first replica came"
+    );
+    assert!(restarted(Loaded::AtLeast(0), |_, _| {}), "before Redis 7.0");
+    assert!(!restarted(Loaded::AtLeast(0), |primary, _| primary.keys = 80));
+    assert!(!restarted(Loaded::AtLeast(0), |primary, _| primary.uptime_s = 60));
+    assert!(!restarted(Loaded::AtLeast(1), |_, _| {}));
+    assert!(!restarted(Loaded::Unknown, |_, _| {}), "an append-only file");
+}
+
+#[test]
+fn a_replica_that_was_restarted_as_a_master_has_what_came_before() {
+    let split_at = |offset| {
+        more(|_, replica, _| {
+            replica.role = Role::Primary;
+            (replica.second_offset, replica.keys) = (offset, 60);
+            replica.lineage = Some(Lineage {
+                replid: "its own".into(),
+                replid2: Some("data".into()),
+            });
+        })
+    };
+    assert!(split_at(60));
+    assert!(!split_at(51));
+}
+
+/// Its last writes may be on their way to the replica.
+#[test]
+fn the_replica_of_an_instance_that_was_promoted_in_another_region_does_not_replace_it() {
+    let follows = |promoted| {
+        let mut group = group();
+        let source = Member {
+            promoted,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[2], source);
+        more_in(group, |_, replica, _| replica.primary = Some(ADDRESSES[2]))
+    };
+    assert!(!follows(true));
+    assert!(follows(false));
+}
+
+/// The primary was away, and an operator has promoted its replica. Clients have written to that since.
+#[test]
+fn writes_to_a_replica_that_was_promoted_by_hand_count_if_it_has_all_that_the_primary_has() {
+    let wrote = |split_at, promoted_abroad| {
+        more(|_, replica, known| {
+            replica.role = Role::Primary;
+            (replica.second_offset, replica.primary_offset) = (split_at, split_at - 1);
+            replica.lineage = Some(Lineage {
+                replid: "its own".into(),
+                replid2: Some("data".into()),
+            });
+            known.promoted = promoted_abroad;
+        })
+    };
+    assert!(wrote(51, false));
+    assert!(!wrote(50, false), "the primary has a write that it lacks");
+    assert!(!wrote(51, true), "it is left alone in its region");
+}
+
+/// Redis before 7.0, and every one that has loaded an append-only file.
+#[test]
+fn without_an_offset_only_clearly_fewer_keys_count() {
+    let fewer = |keys: u64, change: fn(&mut Facts, &mut Member)| {
+        more(|primary, replica, known| {
+            (primary.keys, primary.second_offset) = (keys, 0);
+            primary.lineage.as_mut().unwrap().replid2 = None;
+            change(replica, known);
+        })
+    };
+    assert!(fewer(74, |_, _| {}));
+    assert!(!fewer(75, |_, _| {}));
+    let volatile = |replica: &mut Facts, _: &mut Member| {
+        (replica.volatile_keys, replica.primary_link_down_ms) = (90, Some(60_000));
+    };
+    assert!(!fewer(10, volatile), "they may have expired");
+    assert!(
+        !fewer(10, |replica, _| replica.volatile_keys = 90),
+        "also within seconds"
+    );
+    assert!(!fewer(10, |_, known| known.old = Some(OldCopy::Restarted)));
+    assert!(
+        !fewer(10, |replica, _| replica.run_id =
+            cfgserver_model::RunId::new("restarted too")),
+        "nobody knows how old its keys are"
+    );
+}

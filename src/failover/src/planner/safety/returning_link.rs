@@ -1,0 +1,28 @@
+//! A link that returns shows its instances one after the other, and to each node at another moment. If a replica is seen first, its
+//! primary is still voted Down, although it has served clients all the time: a failover would lose their last writes.
+
+use cfgserver_model::{Address, Age, Instant};
+
+use crate::planner::{Memory, Scene};
+
+/// Every node has seen an instance so long after its return: an attempt to connect that still fails, the pause, and the report of a vote.
+/// These are shorter with a shorter down-after.
+const SEEN_MS_MAX: Age = 3_500;
+
+/// Until when a failover to this candidate waits for the primary: the candidate came into sight during the outage, and is connected to it.
+pub(crate) fn awaits_primary_until(
+    scene: &Scene<'_>,
+    memory: &Memory,
+    candidate: Address,
+    now: Instant,
+) -> Option<Instant> {
+    let agreed_at = memory.agreed_at.filter(|_| !scene.is_taken_over())?;
+    let (facts, _) = memory.newest_facts(scene, candidate)?;
+    let came_back_at = memory.came_back_at(candidate).filter(|at| *at >= agreed_at);
+    // This node may lead because it was the first to see the candidate again.
+    let abort = scene.group.outage.as_ref().and(scene.group.abort.as_ref());
+    let was_unfit = abort.is_some_and(|abort| abort.replicas.contains_key(&candidate));
+    let since = came_back_at.max(was_unfit.then_some(memory.took_over_at))?;
+    let until = since.plus(scene.group.config.down_after_ms.min(SEEN_MS_MAX));
+    (facts.primary_link_up && now < until).then_some(until)
+}

@@ -1,0 +1,298 @@
+//! *Known identity*: an instance at the address of a member that has never been one, or has data that the group never had.
+//!
+//! A primary lists its replicas at the addresses from which they connect. Behind a gateway, another server may listen there; and
+//! the address of a dead member may get a new owner. As a replica, that server would lose its data.
+//!
+//! ```text
+//! a master without keys, once a replica      one of ours: a container that has lost its data
+//! it has a replication id of the group       one of ours, unless that comes from an empty file and clients wrote all its keys
+//! the group is from a backup                 not judged until its primary has been seen: the record is old
+//! a master, never seen as a replica here     a stranger, also without keys
+//! keys from another history                  a stranger
+//! the former primary, back soon              one of ours, unless it loaded far more keys than it had
+//! keys that were written to it alone         a stranger, unless it is a recent primary that has just started and has very few
+//! keys from a file without a history         one of ours if a member had about as many lately
+//! ```
+//!
+//! Data of a primary is judged only when its name moves. At its own address, its replicas copy it whatever the nodes do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_model::{
+    Address, Facts, Group, KeyCount, Lineage, Loaded, Member, OldCopy, Position, Quarantine, QuarantineKind, Role,
+    Sighting, Switch, Timestamp,
+};
+
+use crate::planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS, TOGETHER_MS};
+use crate::planner::data::key_counts;
+use crate::planner::safety::identity::{evidence, related, same_replid, was_primary, with_advice};
+use crate::planner::{Memory, Scene};
+
+const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
+
+/// Why the instance at the address of a member gets no orders of this group; `None` if it may. The text ends with what to type if it
+/// belongs to the group.
+pub(crate) fn why_no_orders(scene: &Scene<'_>, address: Address, member: &Member, facts: &Facts) -> Option<Quarantine> {
+    let occupant = Occupant::of(scene, address, member, facts);
+    evidence(scene.group, scene.elsewhere, address, member, facts).or_else(|| {
+        let why = occupant.why_strange().map(str::to_owned);
+        let why = why.or_else(|| occupant.follows_by_name())?;
+        Some(with_advice(scene.group, address, &why))
+    })
+}
+
+/// The process that answers at the address of a member, with the record of the group and the sightings of this node.
+#[derive(Clone, Copy)]
+pub(crate) struct Occupant<'a> {
+    pub(super) group: &'a Group,
+    pub(super) sightings: &'a BTreeMap<Address, Sighting>,
+    /// The time of the log.
+    pub(super) now: Timestamp,
+    pub(super) address: Address,
+    pub(super) member: &'a Member,
+    pub(super) facts: &'a Facts,
+}
+
+impl<'a> Occupant<'a> {
+    pub(crate) fn of(scene: &Scene<'a>, address: Address, member: &'a Member, facts: &'a Facts) -> Self {
+        Self {
+            group: scene.group,
+            sightings: scene.sightings,
+            now: scene.times.log,
+            address,
+            member,
+            facts,
+        }
+    }
+
+    /// Why this master is not the member.
+    pub(super) fn why_strange(self) -> Option<&'static str> {
+        self.looks_strange().filter(|_| !self.group.unproven)
+    }
+
+    /// Whether it will be judged as strange, unless the record of its group turns out to be old. If it went on record meanwhile, it would
+    /// count as one of the group.
+    pub(crate) fn is_undecided(self) -> bool {
+        self.group.unproven && self.looks_strange().is_some()
+    }
+
+    /// Whether the new process behind the name of the primary is an unrelated server: the answer of the resolver may be outdated.
+    pub(crate) fn is_unrelated_primary(self) -> bool {
+        // A name that keeps leading there is the member: the group does not stay without a primary.
+        let is_overdue = self.now.0.saturating_sub(self.lost_at().0) >= Memory::back_within_ms(self.group);
+        !self.group.unproven && !is_overdue && !self.has_our_history() && self.has_other_keys()
+    }
+
+    fn looks_strange(self) -> Option<&'static str> {
+        let Self {
+            group, member, facts, ..
+        } = self;
+        let is_promoted = member.promoted && !member.was_restarted(facts);
+        if self.address == group.primary || facts.role != Role::Primary || facts.loading || is_promoted {
+            return None;
+        }
+        let was_primary = was_primary(group, self.address);
+        // It may have gone on record in an outage, when there were no key counts to compare with.
+        let is_unproven = member.old == Some(OldCopy::Restarted) && facts.fork_position().is_none() && !was_primary;
+        let is_too_large =
+            || estimate::is_far_more(estimate::loaded_keys(facts), &self.key_counts(group.primary_lineage()));
+        if is_unproven && !member.was_restarted(facts) && is_too_large() {
+            return Some(Quarantine::FOREIGN_KEYS);
+        }
+        if self.has_our_history() {
+            return (!was_primary && self.has_only_written_keys()).then_some(Quarantine::FOREIGN_KEYS);
+        }
+        if member.run_id.is_none() && !was_primary {
+            return Some(NEVER_FOLLOWED);
+        }
+        self.has_other_keys().then_some(Quarantine::FOREIGN_KEYS)
+    }
+
+    /// Whether a new process has the history of the group from a snapshot without keys, which a dead replica left in its directory, and
+    /// all its keys from clients. Clients of the group write to instances that others follow.
+    fn has_only_written_keys(self) -> bool {
+        let Self { member, facts, .. } = self;
+        let is_new = member.was_restarted(facts) || member.old == Some(OldCopy::Restarted);
+        let others = self.sightings.iter().filter(|(other, _)| **other != self.address);
+        let mut theirs = others.filter_map(|(_, seen)| seen.facts.as_ref());
+        let is_followed = theirs.any(|other| same_replid(other.lineage.as_ref(), facts.lineage.as_ref()));
+        is_new && facts.keys > 0 && facts.loaded_nothing() && !is_followed
+    }
+
+    /// Whether a master without a replication id of the group has keys that were never the group's.
+    fn has_other_keys(self) -> bool {
+        let Self { member, facts, .. } = self;
+        if facts.keys == 0 {
+            // The queue of another application is empty now and then.
+            return self.is_known_for_keys() && self.is_written_to();
+        }
+        // A known stranger may show less later: it was restarted, or has saved its keys.
+        if member.joining || self.is_known_for_keys() {
+            return true;
+        }
+        let parent = facts.lineage.as_ref().and_then(|lineage| lineage.replid2.as_ref());
+        let is_child = parent.is_some() && parent == member.lineage.as_ref().map(|known| &known.replid);
+        let is_on_record = member.run_id.as_ref() == Some(&facts.run_id) || is_child;
+        if is_on_record && (member.synced || member.non_empty) {
+            return false;
+        }
+        let replaced = self.group.switches_from(self.address).next_back();
+        // It may have followed a promoted replica that never went on record: offsets continue over switches.
+        let switched_at = replaced.and_then(|switch| Some(switch.fork.as_ref()?.first));
+        let continues = is_child || switched_at.is_some_and(|at| estimate::is_near(facts.second_offset, at));
+        // A snapshot without keys may be from before it joined the group: then all its keys are from clients.
+        if parent.is_some() && !facts.loaded_nothing() && !continues {
+            return true;
+        }
+        if self.address == self.group.primary {
+            return self.is_too_large_for_primary();
+        }
+        if let Some(switch) = replaced.filter(|switch| self.was_just_replaced(switch)) {
+            return self.is_too_large_for_former_primary(switch);
+        }
+        // A former primary is usually configured as a master, so it starts as one even after it has followed.
+        if replaced.is_some_and(|switch| self.now.0 <= switch.at.0 + LONG_AGO_MS) && estimate::has_first_keys(facts) {
+            return false;
+        }
+        let began_empty = facts.loaded_nothing() || estimate::may_have_started_empty(facts);
+        // A replica saves its place in the history of its primary: a start as a master shows that as well.
+        let is_no_replicas_file = matches!(facts.loaded, Loaded::Snapshot(_));
+        is_on_record
+            || is_no_replicas_file
+            || began_empty
+            || !estimate::resembles(facts, &self.key_counts(self.own_stream()))
+    }
+
+    fn is_too_large_for_primary(self) -> bool {
+        let keys = match self.started_after(self.lost_at()) {
+            true => estimate::loaded_keys(self.facts),
+            false => self.facts.keys,
+        };
+        // The counts of its replicas alone say nothing: they may lag.
+        let own = self.own_stream().zip(self.sightings.get(&self.address));
+        let was_seen = own.is_some_and(|(stream, seen)| !seen.written.key_counts(&stream.replid).is_empty());
+        was_seen && estimate::is_far_more(keys, &self.key_counts(self.own_stream()))
+    }
+
+    fn is_too_large_for_former_primary(self, switch: &Switch) -> bool {
+        let stream = self.own_stream();
+        let samples = key_counts(self.sightings, stream);
+        let is_comparable = stream.is_none() || !samples.is_empty();
+        // Its stream went on between the samples, and after the last one.
+        let ends = samples.iter().map(|count| count.offset);
+        let ends: BTreeSet<u64> = ends.chain(switch.fork.as_ref().map(|fork| fork.first)).collect();
+        let gaps = ends.iter().zip(ends.iter().skip(1)).map(|(from, to)| to - from);
+        let unseen = gaps.max().unwrap_or_default();
+        is_comparable && estimate::is_too_large_for_former_primary(self.facts, &self.key_counts(stream), unseen)
+    }
+
+    /// The stream that the member had last. It may have ended with a switch, and its keys may have been deleted since.
+    fn own_stream(self) -> Option<&'a Lineage> {
+        self.member.lineage.as_ref().filter(|_| self.member.synced)
+    }
+
+    /// How many keys any member had lately in `stream`, and the other members in whatever stream.
+    fn key_counts(self, stream: Option<&Lineage>) -> Vec<KeyCount> {
+        let mut counts = key_counts(self.sightings, stream);
+        // Another restarted instance may be an unrelated server itself.
+        let is_proven = |(other, _, shown): &(Address, &Sighting, &Facts)| {
+            let member = &self.group.members[other];
+            *other == self.group.primary || member.old != Some(OldCopy::Restarted) && !member.was_restarted(shown)
+        };
+        for (_, seen, shown) in self.other_copies().filter(is_proven) {
+            counts.extend(seen.written.all_key_counts());
+            counts.extend((!shown.loading).then(|| KeyCount::shown(shown)));
+        }
+        counts
+    }
+
+    fn is_known_for_keys(self) -> bool {
+        self.member.quarantine.as_ref().map(|why| why.kind) == Some(QuarantineKind::ForeignKeys)
+    }
+
+    /// Whether its stream has grown in the last moments.
+    fn is_written_to(self) -> bool {
+        let earlier = |(seen, end): (&Sighting, Position)| {
+            Some(seen.written.until(&end.replid, seen.facts_at?.minus(MOMENT_MS))? < end.offset)
+        };
+        self.sightings
+            .get(&self.address)
+            .zip(self.facts.position())
+            .and_then(earlier)
+            == Some(true)
+    }
+
+    /// The other members that have the data of the group, with their last INFO.
+    fn other_copies(self) -> impl Iterator<Item = (Address, &'a Sighting, &'a Facts)> {
+        self.group.members.iter().filter_map(move |(other, member)| {
+            let is_copy = (member.synced || *other == self.group.primary) && member.quarantine.is_none();
+            let seen = self
+                .sightings
+                .get(other)
+                .filter(|_| is_copy && *other != self.address)?;
+            Some((*other, seen, seen.facts.as_deref()?))
+        })
+    }
+
+    /// Whether this may be the primary that `switch` replaced, restarted soon after, which has not followed since.
+    fn was_just_replaced(self, switch: &Switch) -> bool {
+        // That mark goes once it has followed the new primary: its clients know that one by then.
+        let Some(OldCopy::Since(since)) = self.member.old else {
+            return false;
+        };
+        // Another server has been there for longer.
+        let is_member = self.member.run_id.as_ref() == Some(&self.facts.run_id) || self.started_after(since);
+        since <= switch.at && is_member && self.started_at() <= switch.at.0 + LONG_AGO_MS
+    }
+
+    /// When the primary was judged down; now, if it is up.
+    fn lost_at(self) -> Timestamp {
+        self.group.outage.as_ref().map_or(self.now, |outage| outage.since)
+    }
+
+    /// Whether the process can be the successor of one that was judged down at `lost_at`.
+    fn started_after(self, lost_at: Timestamp) -> bool {
+        self.started_at() + 2 * TOGETHER_MS >= lost_at.0
+    }
+
+    fn started_at(self) -> u64 {
+        self.now.0.saturating_sub(self.facts.uptime_s * 1_000)
+    }
+
+    /// Whether it has a replication id that the group has, or had. The group may have moved on while no node was there to record it: what
+    /// its other members report now counts as well.
+    fn has_our_history(self) -> bool {
+        let Self { group, facts, .. } = self;
+        let copies = group.members.values().filter(|other| other.quarantine.is_none());
+        let recorded = copies.chain([self.member]).filter(|copy| copy.synced);
+        // A replica that restarts with an outdated `replicaof` copies a known stranger, and does not vouch for it.
+        let vouches = |(other, ..): &(Address, _, _)| *other == group.primary || !self.is_known_for_keys();
+        let seen = self.other_copies().filter(vouches).map(|(.., other)| &other.lineage);
+        let mut known = recorded.map(|copy| &copy.lineage).chain(seen);
+        group.has_history_of(facts) || known.any(|known| related(facts.lineage.as_ref(), known.as_ref()))
+    }
+
+    /// What a replica follows by a host name that no member has, if it gets other data from there.
+    fn follows_by_name(self) -> Option<String> {
+        let Self { group, facts, .. } = self;
+        let is_named = facts.primary.is_none() && facts.primary_host.parse::<IpAddr>().is_err();
+        if self.address == group.primary || !is_named || !facts.is_receiving() || facts.keys == 0 {
+            return None;
+        }
+        // The primary gets a new replication id with its first replica: its INFO must not be older.
+        let read_at = self.sightings.get(&self.address)?.facts_at?;
+        let primary = self
+            .sightings
+            .get(&group.primary)
+            .filter(|seen| seen.facts_at >= Some(read_at))?;
+        let (its, ours) = (facts.lineage.as_ref()?, primary.facts.as_ref()?.lineage.as_ref()?);
+        let (host, port) = (&facts.primary_host, facts.primary_port);
+        (!its.related(ours) && !self.has_our_history())
+            .then(|| format!("follows {host}:{port}, which is not in this group"))
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,215 @@
+//! *Careful repair*: no replica is sent to copy an instance that may have lost its data.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Facts, Fork, Group, Relation, Role, Sighting, Timelines, Verdict};
+
+/// Whether another instance may be sent to copy the primary: it is the recorded process, a master, not loading, and has
+/// not lost data that the other instance has. The caller checks that `primary` is fresh.
+pub(crate) fn is_worth_copying(group: &Group, primary: &Facts, copier: Option<&Facts>) -> bool {
+    let Some(member) = group.primary_member() else {
+        return false;
+    };
+    let is_recorded_master = primary.role == Role::Primary && member.run_id.as_ref() == Some(&primary.run_id);
+    let has_data = !has_lost_data(group, primary, copier);
+    is_recorded_master && has_data && !primary.loading && member.quarantine.is_none()
+}
+
+/// Whether the primary has lost keys: it has none, and the group or the other instance has some that clients did not delete.
+pub(crate) fn has_lost_data(group: &Group, primary: &Facts, copier: Option<&Facts>) -> bool {
+    let has_keys = group.primary_member().is_some_and(|member| member.non_empty);
+    // Keys that the other instance is loading are not counted yet.
+    let others_have = has_keys || copier.is_some_and(|copier| copier.keys > 0 || copier.loading);
+    let were_deleted = || copier.is_some_and(|copier| has_all_sent_data(group, primary, copier));
+    primary.keys == 0 && others_have && !was_promoted(group, primary) && !were_deleted()
+}
+
+/// Whether this is the process that the last switch promoted. It has lost nothing since, so it is the truth even if it is empty.
+fn was_promoted(group: &Group, primary: &Facts) -> bool {
+    group.switches.last().is_some_and(|last| match &last.to_run_id {
+        Some(promoted) => *promoted == primary.run_id && promoted.is_drawn(),
+        // Recorded by an earlier release.
+        None => last.fork.is_some() && last.fork == Fork::of(primary),
+    })
+}
+
+/// Whether an instance has keys, and the primary has lost all of its own.
+pub(crate) fn has_keys_alone(group: &Group, primary: &Facts, instance: &Facts) -> bool {
+    instance.keys > 0 && has_lost_data(group, primary, Some(instance))
+}
+
+/// Whether an instance gets no order to follow because it has keys and the primary has none. An operator has to decide.
+pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, address: Address) -> bool {
+    let Some(facts) = seen.get(&address).and_then(|sighting| sighting.facts.as_deref()) else {
+        return false;
+    };
+    let primary = seen
+        .get(&group.primary)
+        .filter(|primary| primary.verdict == Verdict::Up);
+    let primary = primary.and_then(|primary| primary.facts.as_deref());
+    let primary = primary.filter(|primary| primary.role == Role::Primary && !primary.loading);
+    let is_trusted = group
+        .members
+        .get(&address)
+        .is_some_and(|member| member.quarantine.is_none());
+    let is_at_rest = group.failover.is_none() && group.outage.is_none() && !facts.is_receiving() && !facts.is_copying();
+    let is_alone = address != group.primary && primary.is_some_and(|primary| has_keys_alone(group, primary, facts));
+    is_trusted && is_at_rest && is_alone
+}
+
+/// Whether the instance was to join the group empty, and has got data since. That was never the group's.
+pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, facts: &Facts) -> bool {
+    let joins = group.members.get(&address).is_some_and(|member| member.joining);
+    joins && (facts.keys > 0 || facts.loading) && facts.role == Role::Primary
+}
+
+/// Whether the primary has all data that the other instance ever received from it. Missing keys were then deleted, not
+/// lost.
+fn has_all_sent_data(group: &Group, primary: &Facts, copier: &Facts) -> bool {
+    // What a master has after it left the present timeline of the primary are its own writes.
+    let left = copier.fork_position().filter(|_| copier.role == Role::Primary);
+    let left = left.filter(|fork| primary.lineage.as_ref().is_some_and(|ours| ours.replid == fork.replid));
+    let Some((received, sent)) = left.or_else(|| copier.position()).zip(primary.position()) else {
+        return false;
+    };
+    let relation = Timelines::of(group, [primary, copier]).compare(&received, &sent);
+    sent.offset > 0 && matches!(relation, Relation::Related { own: 0, .. })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
+    use cfgserver_model::{Instant, Lineage, RunId, Switch, Timestamp};
+
+    use super::*;
+
+    fn may_be_copied(change: impl FnOnce(&mut Facts, &mut Facts)) -> bool {
+        let (mut primary, mut copier) = (facts("a", Role::Primary), facts("b", Role::Replica));
+        change(&mut primary, &mut copier);
+        is_worth_copying(&group(), &primary, Some(&copier))
+    }
+
+    #[test]
+    fn only_the_recorded_process_as_a_master_may_be_copied() {
+        assert!(may_be_copied(|_, _| {}));
+        assert!(!may_be_copied(
+            |primary, _| primary.run_id = cfgserver_model::RunId::new("other")
+        ));
+        assert!(!may_be_copied(|primary, _| primary.role = Role::Replica));
+        assert!(!may_be_copied(|primary, _| primary.loading = true));
+    }
+
+    /// The loss of data was recorded already, and the replicas were loading the last copy.
+    #[test]
+    fn an_instance_that_is_loading_is_not_sent_to_an_empty_primary() {
+        let mut group = group();
+        group.members.values_mut().for_each(|member| member.non_empty = false);
+        let (mut primary, mut copier) = (facts("a", Role::Primary), facts("b", Role::Replica));
+        primary.keys = 0;
+        primary.lineage.as_mut().unwrap().replid = "fresh".into();
+        copier.keys = 0;
+        assert!(
+            is_worth_copying(&group, &primary, Some(&copier)),
+            "no instance has keys"
+        );
+        copier.loading = true;
+        assert!(!is_worth_copying(&group, &primary, Some(&copier)));
+        primary.keys = 1;
+        assert!(is_worth_copying(&group, &primary, Some(&copier)));
+    }
+
+    #[test]
+    fn an_empty_primary_is_copied_only_by_replicas_whose_keys_it_deleted() {
+        assert!(
+            may_be_copied(|primary, _| primary.keys = 0),
+            "deleted: same stream, same offset"
+        );
+        assert!(!may_be_copied(|primary, copier| {
+            primary.keys = 0;
+            copier.replica_offset = primary.primary_offset + 1;
+        }));
+        assert!(!may_be_copied(|primary, _| {
+            primary.keys = 0;
+            primary.lineage = Some(Lineage {
+                replid: "fresh".into(),
+                replid2: None,
+            });
+        }));
+        assert!(
+            !may_be_copied(|primary, copier| {
+                primary.keys = 0;
+                primary.lineage = None;
+                copier.lineage = None;
+            }),
+            "without replication ids a deletion cannot be proved"
+        );
+    }
+
+    /// The workers of a queue keep up, and the producer still writes to the primary that hung.
+    #[test]
+    fn a_promoted_process_is_copied_even_if_it_is_empty() {
+        let may_be_copied = |promoted: &str| {
+            let mut group = group();
+            group.switches.push(Switch {
+                revision: 1,
+                from: ADDRESSES[1],
+                from_host: None,
+                to: group.primary,
+                epoch: 1,
+                at: Timestamp(1),
+                automatic: true,
+                fork: None,
+                from_run_id: None,
+                to_run_id: Some(RunId::new(promoted)),
+            });
+            let (mut primary, mut former) = (facts("a", Role::Primary), facts("b", Role::Primary));
+            (primary.keys, former.lineage) = (0, None);
+            is_worth_copying(&group, &primary, Some(&former))
+        };
+        assert!(may_be_copied("a"));
+        assert!(!may_be_copied("before its restart"));
+    }
+
+    /// A former primary with writes stayed a master beside a new primary without keys, and `status` did not show it.
+    #[test]
+    fn an_instance_that_alone_has_keys_is_left_to_an_operator() {
+        let mut group = group();
+        let former = ADDRESSES[1];
+        group.members.insert(former, member("b"));
+        let is_left = |primary_keys, role| {
+            let mut primary = facts("a", Role::Primary);
+            primary.keys = primary_keys;
+            primary.lineage.as_mut().unwrap().replid = "restarted without data".into();
+            let seen = [(group.primary, primary), (former, facts("b", role))];
+            let seen = seen.map(|(address, facts)| (address, seen_up(facts, Instant(0))));
+            has_the_only_keys(&group, &BTreeMap::from(seen), former)
+        };
+        assert!(is_left(0, Role::Primary));
+        assert!(!is_left(1, Role::Primary), "it is repaired");
+        assert!(!is_left(0, Role::Replica), "it follows, and has the same soon");
+    }
+
+    /// The instance was found empty when the group was made, and a client has written to it since.
+    #[test]
+    fn an_instance_that_got_data_before_it_joined_is_not_made_a_replica() {
+        let mut group = group();
+        let address = cfgserver_model::testing::ADDRESSES[1];
+        let loses = |group: &Group, role, keys| {
+            let mut facts = facts("b", role);
+            facts.keys = keys;
+            would_lose_foreign_data(group, address, &facts)
+        };
+        let mut member = group.members.values().next().unwrap().clone();
+        member.joining = true;
+        group.members.insert(address, member);
+        assert!(loses(&group, Role::Primary, 1));
+        assert!(!loses(&group, Role::Primary, 0), "it is still empty");
+        assert!(!loses(&group, Role::Replica, 1), "it has the data of the group");
+        group.members.values_mut().for_each(|member| member.joining = false);
+        assert!(
+            !loses(&group, Role::Primary, 1),
+            "a stray master of the group is repaired"
+        );
+    }
+}

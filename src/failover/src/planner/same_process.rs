@@ -1,0 +1,238 @@
+//! Processes that answer at several addresses: each counts once.
+//!
+//! A primary lists a replica at the address from which it connects, or which it announces. The group may know the same
+//! process at another one: that of a service, or of a second network card. As two members it would count as two copies, and
+//! be ordered to follow itself.
+//!
+//! ```text
+//! two addresses answer with one run id  -> one member, at the address that was given
+//! that address does not answer any more -> the member counts at the other one, until it does
+//! another process answers there         -> it is no address of this member any more
+//! ```
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use cfgserver_model::{Address, Age, Facts, Group, Member, ReplicaLine, Role, RunId, Stage};
+use cfgserver_state::{Command, OTHER_ADDRESSES};
+
+use crate::planner::plan_builder::PlanBuilder;
+
+/// How long an instance that the primary lists may take to answer before it is compared with those that answer elsewhere.
+const SILENT_MS: Age = 2_000;
+
+/// Proposes to count a process once, at the best of its addresses.
+pub(super) fn plan(builder: &mut PlanBuilder<'_>) {
+    let group = builder.group;
+    let may_have = group.members.len() > 1 || !group.other_addresses.is_empty();
+    if builder.proposes() || !may_have || !builder.scene.elsewhere.has_level(OTHER_ADDRESSES) {
+        return;
+    }
+    let silent = group.members.iter().filter(|(_, member)| member.run_id.is_none());
+    let silent = silent.filter_map(|(address, _)| Some(builder.sighting(*address)?.watched_since.plus(SILENT_MS)));
+    if let Some(at) = silent.filter(|at| *at > builder.now).min() {
+        builder.wake_by(at);
+    }
+    let members = group.members.iter();
+    let change = members.into_iter().find_map(|(address, member)| {
+        let found = if process_at(builder, *address).is_some() {
+            answering(builder, *address)
+        } else {
+            gone(builder, *address, member)
+        };
+        found.filter(|(_, others)| !is_in_failover(builder, others))
+    });
+    if let Some((address, others)) = change {
+        propose(builder, address, others);
+    }
+}
+
+fn propose(builder: &mut PlanBuilder<'_>, address: Address, others: BTreeSet<Address>) {
+    let (group, on) = builder.target();
+    builder.propose(Command::CountOnce {
+        group,
+        on,
+        address,
+        others,
+    });
+}
+
+/// The primary is down for good at its address, and no replica can be promoted: its process may go on taking writes at
+/// another address. Returns whether that is proposed.
+pub(super) fn primary_elsewhere(builder: &mut PlanBuilder<'_>) -> bool {
+    let (group, primary) = (builder.group, builder.group.primary);
+    let known = group.primary_member().and_then(|member| member.run_id.as_ref());
+    let serves = |address: &Address| {
+        let is_master = builder
+            .facts(*address)
+            .is_some_and(|(facts, _)| facts.role == Role::Primary && !facts.loading);
+        is_master && process_at(builder, *address) == known
+    };
+    let found = others_of(builder, primary).into_iter().find(serves);
+    if let Some(address) = found {
+        let others = others_of(builder, primary).into_iter().chain([primary]);
+        let others = others.filter(|other| *other != address).collect();
+        propose(builder, address, others);
+    }
+    found.is_some()
+}
+
+/// Whether a process is that of the primary: it cannot be its own replica.
+pub(super) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
+    let known = group.primary_member().and_then(|member| member.run_id.as_ref());
+    run_id.is_drawn() && known == Some(run_id)
+}
+
+/// Whether a member that is not on record yet is a process that counts at another address.
+pub(super) fn counts_elsewhere(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+    if member.run_id.is_some() || !facts.run_id.is_drawn() {
+        return false;
+    }
+    let is_same = |other: &Address| *other != address && process_at(builder, *other) == Some(&facts.run_id);
+    let mut recorded = builder
+        .group
+        .members
+        .iter()
+        .filter(|(_, member)| member.run_id.is_some());
+    recorded.any(|(other, _)| is_same(other)) || builder.scene.elsewhere.joins(builder.group.id, &facts.run_id)
+}
+
+/// The process that answers this node at an address now.
+fn process_at<'a>(builder: &PlanBuilder<'a>, address: Address) -> Option<&'a RunId> {
+    let answers = builder.sees_up(address) && builder.is_connected(address);
+    let facts = builder.sighting(address).filter(|_| answers)?.facts.as_ref()?;
+    Some(&facts.run_id).filter(|run_id| run_id.is_drawn())
+}
+
+fn others_of(builder: &PlanBuilder<'_>, member: Address) -> BTreeSet<Address> {
+    let others = builder.group.other_addresses.iter();
+    others
+        .filter(|(_, its)| **its == member)
+        .map(|(other, _)| *other)
+        .collect()
+}
+
+/// The member answers: the address at which it is to count and all others, where that is not so yet.
+fn answering(builder: &PlanBuilder<'_>, address: Address) -> Option<(Address, BTreeSet<Address>)> {
+    let process = process_at(builder, address);
+    let known = others_of(builder, address);
+    let is_same = |other: &&Address| **other != address && process_at(builder, **other) == process;
+    let same: BTreeSet<Address> = builder.group.addresses().filter(is_same).copied().collect();
+    // One that does not answer is kept while it may be of use.
+    let is_silent = |other: &&Address| process_at(builder, **other).is_none();
+    let may_return = |other: &&Address| {
+        !builder.sees_down(**other) || is_given(builder, **other) || is_listed(builder, **other) != Some(false)
+    };
+    let silent = known.iter().filter(|other| is_silent(other) && may_return(other));
+    let mut all: BTreeSet<Address> = silent.chain(&same).copied().collect();
+    all.extend(listed_elsewhere(builder, address));
+    let best = same.into_iter().chain([address]).max_by_key(|at| rank(builder, *at))?;
+    if best == address && all == known {
+        return None;
+    }
+    all.insert(address);
+    all.remove(&best);
+    Some((best, all))
+}
+
+/// A replica does not answer at its address any more: another one at which its process does.
+fn gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<(Address, BTreeSet<Address>)> {
+    if address == builder.group.primary || !builder.out_of_reach(address) {
+        return None;
+    }
+    let mut others = others_of(builder, address);
+    let is_members = |process: &RunId| {
+        let mut members = builder.group.members.keys();
+        members.any(|other| process_at(builder, *other) == Some(process))
+    };
+    // It may have been restarted: an instance is known by its address, too.
+    let known = others.iter().filter(|other| {
+        let process = process_at(builder, **other);
+        process.is_some_and(|process| !is_members(process))
+    });
+    let recorded = member.run_id.as_ref().filter(|run_id| run_id.is_drawn());
+    let members = builder.group.members.keys().filter(|other| {
+        let process = process_at(builder, **other);
+        process.is_some() && process == recorded
+    });
+    let best = known.chain(members).copied().max_by_key(|at| rank(builder, *at))?;
+    others.insert(address);
+    others.remove(&best);
+    others.extend(others_of(builder, best));
+    Some((best, others))
+}
+
+/// The best address of a process has the highest rank. Clients of a primary keep the one that they have.
+fn rank(builder: &PlanBuilder<'_>, address: Address) -> (bool, bool, bool, Reverse<Address>) {
+    let member = builder.group.members.get(&address);
+    (
+        address == builder.group.primary,
+        is_given(builder, address),
+        member.is_some_and(|member| member.run_id.is_some()),
+        Reverse(address),
+    )
+}
+
+/// Whether an operator has named the address.
+fn is_given(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let group = builder.group;
+    let is_monitored = group.monitored.address == address || group.hosts.contains_key(&address);
+    is_monitored || builder.scene.elsewhere.is_given(group.id, address)
+}
+
+/// Whether the primary lists a replica at exactly this address; `None` if its list is not known.
+fn is_listed(builder: &PlanBuilder<'_>, address: Address) -> Option<bool> {
+    let primary = builder.group.primary;
+    let facts = builder
+        .sighting(primary)
+        .filter(|_| builder.sees_up(primary))?
+        .facts
+        .as_ref()?;
+    let is_it = |line: &ReplicaLine| line.address == address;
+    (facts.role == Role::Primary).then(|| facts.replicas.iter().any(is_it))
+}
+
+/// The address at which the primary lists this replica, if nothing answers there: the replica accepts no connections at the
+/// address from which it connects. The primary has one line for each replica, so a replica in sync without a line has one of
+/// those that no instance accounts for.
+fn listed_elsewhere(builder: &PlanBuilder<'_>, address: Address) -> Option<Address> {
+    let is_hidden = |member: &Address| {
+        let facts = builder
+            .facts(*member)
+            .filter(|_| process_at(builder, *member).is_some());
+        let follows = facts.is_some_and(|(facts, _)| {
+            facts.role == Role::Replica && facts.primary_link_up && facts.primary == Some(builder.group.primary)
+        });
+        let others = others_of(builder, *member);
+        let is_listed = |at: &Address| is_listed(builder, *at) != Some(false);
+        follows && !others.iter().chain([member]).any(is_listed)
+    };
+    let has_same_port = |other: &&Address| other.port == address.port;
+    let members = || builder.group.members.keys().filter(has_same_port);
+    let place = members()
+        .filter(|member| is_hidden(member))
+        .position(|member| *member == address)?;
+    let is_unaccounted = |member: &&Address| {
+        let is_unknown = builder
+            .group
+            .members
+            .get(*member)
+            .is_some_and(|member| member.run_id.is_none());
+        let never_answered = builder
+            .sighting(**member)
+            .is_some_and(|seen| seen.facts.is_none() && builder.now.since(seen.watched_since) >= SILENT_MS);
+        is_unknown && never_answered && is_listed(builder, **member) == Some(true)
+    };
+    members().filter(is_unaccounted).nth(place).copied()
+}
+
+/// Whether an open failover knows one of these addresses as that of an instance of its own.
+fn is_in_failover(builder: &PlanBuilder<'_>, addresses: &BTreeSet<Address>) -> bool {
+    builder.group.failover.as_ref().is_some_and(|open| match &open.stage {
+        Stage::Promote | Stage::Undo { .. } => true,
+        Stage::Reconfigure { steps } => {
+            let takes_part = steps.keys().chain([&open.candidate, &open.old_primary]);
+            takes_part.into_iter().any(|address| addresses.contains(address))
+        }
+    })
+}

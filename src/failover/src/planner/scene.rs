@@ -1,0 +1,95 @@
+//! The input of the planner.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Age, Facts, Group, Instant, LinkState, NodeId, Sighting, Times, Verdict};
+
+use crate::detection::Tally;
+use crate::planner::{Elsewhere, is_promoted_abroad};
+
+/// A Down instance that still replies has done so within this time: it gets a request every second.
+const ANSWERS_MS: Age = 2_500;
+
+/// One group, as the leader sees it at one moment.
+pub struct Scene<'a> {
+    pub group: &'a Group,
+    /// What this node sees of the members.
+    pub sightings: &'a BTreeMap<Address, Sighting>,
+    /// The votes for [`Group::vote_key`].
+    pub tally: &'a Tally,
+    /// Addresses, processes and data of other groups.
+    pub elsewhere: &'a dyn Elsewhere,
+    pub node: NodeId,
+    /// The time by both clocks: the brake on flapping uses the cluster's time, the end of maintenance the wall clock.
+    pub times: Times,
+}
+
+impl Scene<'_> {
+    /// Whether enough nodes vote Down, and no majority sees the same primary Up.
+    pub(super) fn outage_agreed(&self) -> bool {
+        let is_agreed = self.tally.down >= self.group.config.quorum;
+        let is_outvoted = || self.tally.down.saturating_mul(2) > self.tally.electorate && self.is_taken_over();
+        (is_agreed || is_outvoted()) && !self.seen_up_by_majority()
+    }
+
+    /// Whether operators have given up the region of the primary. After the loss of most nodes there may be fewer than the quorum.
+    pub(super) fn is_taken_over(&self) -> bool {
+        let primary = self.group.primary;
+        self.elsewhere.taken_over_by(primary, self.times.log).is_some()
+    }
+
+    /// For how long this node has had no sign of life of the primary, if it is down.
+    pub(super) fn silent_ms(&self, now: Instant) -> Option<Age> {
+        let last_sign = self.sightings.get(&self.group.primary)?.last_sign()?;
+        Some(now.since(last_sign))
+    }
+
+    /// Whether the process of the primary is known to have ended: its port is closed, or another process has it.
+    pub(super) fn primary_is_gone(&self) -> bool {
+        let (seen, member) = (self.sightings.get(&self.group.primary), self.group.primary_member());
+        seen.zip(member).is_some_and(|(seen, member)| {
+            seen.refused || seen.facts.as_ref().is_some_and(|facts| member.was_restarted(facts))
+        })
+    }
+
+    /// Whether a majority sees the primary Up.
+    pub(super) fn seen_up_by_majority(&self) -> bool {
+        self.tally.up.saturating_mul(2) > self.tally.electorate
+    }
+
+    /// Whether orders reach an instance: it replies to INFO, whatever it replies to PING. A primary that cannot save
+    /// its data replies to PING with an error and is Down for that, but clients go on writing to it until it is made a
+    /// replica.
+    pub(super) fn takes_orders(&self, address: Address, now: Instant) -> bool {
+        self.sightings.get(&address).is_some_and(|seen| match seen.verdict {
+            Verdict::Up => true,
+            Verdict::Unknown => false,
+            Verdict::Down { since } => {
+                let informed = seen.facts_at.is_some_and(|at| at >= since);
+                let answers = now.since(seen.reply_at) <= ANSWERS_MS;
+                seen.link == LinkState::Connected && informed && answers
+            }
+        })
+    }
+
+    /// Whether a member was promoted in another region, or follows one that was: these belong together.
+    pub(super) fn is_left_abroad(&self, address: Address, facts: &Facts) -> bool {
+        let is_promoted =
+            |address, facts: &Facts| is_promoted_abroad(self.group, self.elsewhere, address, facts, self.times.log);
+        let followed = self.group.followed_replica(facts);
+        let source = followed.and_then(|followed| Some((followed, self.sightings.get(&followed)?.facts.as_ref()?)));
+        is_promoted(address, facts) || source.is_some_and(|(followed, facts)| is_promoted(followed, facts))
+    }
+
+    /// INFO of an instance, with the host names of members replaced by their addresses.
+    pub(super) fn with_names_found(&self, facts: Arc<Facts>) -> Arc<Facts> {
+        self.group.with_names_found(&facts).map_or(facts, Arc::new)
+    }
+
+    /// Whether any node sees the primary Down. A refused login of this node does not count.
+    pub(super) fn alarm(&self) -> bool {
+        let own = self.sightings.get(&self.group.primary);
+        self.tally.down > 0 || own.is_some_and(|sighting| sighting.verdict.is_down() && !sighting.locked)
+    }
+}

@@ -1,0 +1,111 @@
+//! Whom does a member copy, when may it, and who tells it? One answer for failovers, repairs, bridges and keepers:
+//!
+//! | member | copies |
+//! |---|---|
+//! | in the region of the primary, or no regions are known | the primary |
+//! | in another region, where another replica is the bridge | the bridge |
+//! | in another region, itself the bridge or the only replica | the keeper of the group; without one, the primary |
+//!
+//! After a switch, those that are not behind a bridge get the new primary first: a keeper has to find it.
+
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Age, Facts, Instant, RunId};
+
+use crate::planner::Scene;
+use crate::planner::plan_builder::{LinkView, PlanBuilder};
+use crate::planner::safety::sync_source::is_worth_copying;
+
+/// Age limit of INFO of both, outside of failovers.
+const FRESH_MS: Age = 2_000;
+/// When both are looked at again.
+const LOOK_MS: Age = 2_000;
+/// The promotion closes the probe's connection together with those of clients. For this long the new primary counts as
+/// connected without one.
+const RECONNECT_MS: Age = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Primary,
+    Bridge(Address),
+    Keeper(Address),
+}
+
+impl Source {
+    pub(super) fn of(scene: &Scene<'_>, member: Address) -> Self {
+        let (group, elsewhere) = (scene.group, scene.elsewhere);
+        if let Some(bridge) = group.bridge_for(member, |address| elsewhere.region(address)) {
+            return Self::Bridge(bridge);
+        }
+        let keeper = group.keeper.filter(|_| elsewhere.are_apart(group.primary, member));
+        keeper.map_or(Self::Primary, Self::Keeper)
+    }
+}
+
+/// The process of a member, unless another one than that on record was seen, or it is quarantined.
+pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> Option<RunId> {
+    let member = builder.group.members.get(&address)?;
+    let known = member.run_id.clone().filter(|_| member.quarantine.is_none())?;
+    let is_other = builder.facts(address).is_some_and(|(facts, _)| facts.run_id != known);
+    (!is_other).then_some(known)
+}
+
+/// *Careful repair*: whether a replica loses nothing when it copies the committed primary now. If that is not known, both are looked
+/// at again.
+pub(super) fn may_copy_primary(
+    builder: &mut PlanBuilder<'_>,
+    (facts, facts_at): (&Arc<Facts>, Instant),
+    since: Instant,
+) -> bool {
+    let fresh_since = builder.now.minus(FRESH_MS).max(since);
+    if builder.now.since(facts_at) <= FRESH_MS && primary_is_well(builder, Some(facts), fresh_since) {
+        return true;
+    }
+    builder.refresh_info_since(fresh_since);
+    builder.wake_by(builder.now.plus(LOOK_MS));
+    false
+}
+
+/// The same within a failover, which reads INFO often. Another process may have come back at the address of the new primary without the
+/// data, and each replica that follows it loses its own.
+pub(super) fn may_copy_new_primary(builder: &mut PlanBuilder<'_>, address: Address) -> bool {
+    let own = builder.facts(address).map(|(facts, _)| facts);
+    let is_well = primary_is_well(builder, own.as_deref(), Instant(0));
+    if !is_well {
+        // The INFO that a new leader has may be from before the promotion.
+        builder.refresh_info_since(builder.attempt().entered_at);
+    }
+    is_well
+}
+
+/// Whether the committed primary is there, and was seen since then as a master, as the recorded process, and with all data of `other`.
+fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&Facts>, since: Instant) -> bool {
+    let (group, primary) = (builder.group, builder.group.primary);
+    let is_in_failover = group.failover.is_some();
+    if defects::is_on(Mutation::CarelessRepair) && !is_in_failover {
+        return true;
+    }
+    let was_just_promoted = is_in_failover && builder.now.since(builder.attempt().entered_at) <= RECONNECT_MS;
+    let is_there = builder.sees_up(primary) && (builder.is_connected(primary) || was_just_promoted);
+    let seen = builder.facts(primary).filter(|(_, at)| *at >= since);
+    is_there && seen.is_some_and(|(facts, _)| is_worth_copying(group, &facts, other))
+}
+
+/// Has a member copy an instance, as soon as no other order is under way and there is a connection. Returns whether the order is sent.
+pub(super) fn order_to_copy(
+    builder: &mut PlanBuilder<'_>,
+    (address, run_id): (Address, &RunId),
+    source: Address,
+    disconnect_clients: bool,
+) -> bool {
+    if builder.order_under_way(address) || builder.orders(address) {
+        return false;
+    }
+    let LinkView::Ready { .. } = builder.link(address, run_id) else {
+        return false;
+    };
+    let order = builder.follow(source, disconnect_clients);
+    builder.order(address, run_id, order);
+    true
+}

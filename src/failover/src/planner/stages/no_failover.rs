@@ -1,0 +1,379 @@
+//! No failover is open: opens one if needed, otherwise records changes of members and repairs.
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Age, FailoverKind, Fault, Instant, LeftAlone, Role, RunId};
+use cfgserver_state::Command;
+
+use crate::planner::candidates::selection::{Purpose, Selection, select};
+use crate::planner::plan_builder::PlanBuilder;
+use crate::planner::safety::returning_link::awaits_primary_until;
+use crate::planner::safety::{brake, returned_primary};
+use crate::planner::{
+    Action, Order, adopt, after_restore, bridges, first_primary, keepers, leader_handover, maintenance, proven,
+    record_members, reinstate, repair, same_process,
+};
+
+/// How long the selection waits for fresh INFO of the replicas.
+const FRESH_INFO_MS: Age = 200;
+/// INFO from this long before the outage still counts as fresh.
+const FRESH_ENOUGH_MS: Age = 100;
+/// Age limit of the report of a primary that it is a replica; after a stall of the leader INFO is read again.
+const DEMOTED_FRESH_MS: Age = 2_000;
+/// How long a primary must report `role:slave` before that counts as an outage.
+pub(crate) const DEMOTED_MS: Age = 1_000;
+/// How long the Down votes of a minority wait for the other votes. Nodes report ten times a second, and repeat a lost
+/// report after half a second.
+const MINORITY_SETTLE_MS: Age = 1_000;
+/// How long a new leader collects votes before it ends an outage.
+const VOTES_SETTLE_MS: Age = 1_000;
+
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>) {
+    release_writes(builder);
+    proven::plan(builder);
+    same_process::plan(builder);
+    first_primary::plan(builder);
+    if builder.proposes() {
+        return;
+    }
+    match builder.group.config.left_alone(builder.scene.times.wall) {
+        Some(LeftAlone::Observed) => return observe(builder),
+        Some(LeftAlone::FailoverOff(_)) => return maintenance::plan(builder),
+        None => {}
+    }
+    if returned_primary::plan(builder) {
+        return;
+    }
+    if builder.scene.alarm() {
+        prepare(builder);
+    }
+    if builder.scene.outage_agreed() {
+        match others_may_disagree(builder) {
+            Some(settled) => builder.wake_by(settled),
+            None => outage(builder),
+        }
+        return;
+    }
+    match demoted(builder) {
+        Demoted::No => {}
+        Demoted::Wait => return,
+        Demoted::Yes => {
+            if let Some(command) = adopt::followed_by_primary(builder) {
+                builder.propose(command);
+            } else {
+                outage(builder);
+            }
+            return;
+        }
+    }
+    end_outage(builder);
+    if !builder.proposes() {
+        record_members::plan(builder);
+    }
+    bridges::plan(builder);
+    keepers::plan(builder);
+    repair::plan(builder);
+}
+
+/// Mode `observe`: sends no orders, publishes outages, and adopts switches that others made.
+fn observe(builder: &mut PlanBuilder<'_>) {
+    if let Some(command) = adopt::made_by_others(builder) {
+        builder.propose(command);
+        return;
+    }
+    if builder.scene.outage_agreed() {
+        announce_outage(builder, &Selection::default());
+    } else {
+        end_outage(builder);
+    }
+    if !builder.proposes() {
+        record_members::plan(builder);
+    }
+}
+
+/// Opens connections and reads INFO while the first votes arrive, so that the failover does not wait for them.
+fn prepare(builder: &mut PlanBuilder<'_>) {
+    builder.open_links_early();
+    if let Some(alarm_at) = builder.memory.alarm_at {
+        // One node may have been cut off from the primary for hours: the alarm alone can be old.
+        let fresh_since = builder.memory.agreed_at.map_or(Instant(0), fresh_since);
+        builder.refresh_info_since(fresh_since.max(alarm_at));
+    }
+}
+
+/// Until when to wait for a majority that may see the primary Up, if the Down votes are a minority. That is needed when
+/// votes about this primary are collected only since recently (a new leader, a new process), or when the reports of a
+/// majority that saw it Up have just expired.
+pub(crate) fn others_may_disagree(builder: &PlanBuilder<'_>) -> Option<Instant> {
+    let tally = builder.scene.tally;
+    if tally.down.saturating_mul(2) > tally.electorate || tally.down + tally.up >= tally.electorate {
+        return None;
+    }
+    let (_, collected_at) = builder.memory.collected.as_ref()?;
+    let since = builder
+        .memory
+        .undisputed_at
+        .map_or(*collected_at, |at| at.max(*collected_at));
+    let settled = since.plus(MINORITY_SETTLE_MS);
+    (builder.now < settled).then_some(settled)
+}
+
+/// The primary is down: opens a failover, or commits the outage with the reasons against each replica.
+fn outage(builder: &mut PlanBuilder<'_>) {
+    // The address stays: the brake does not count this as a switch, and no replica is selected.
+    if let Some((candidate, run_id)) = reinstate::primary_stuck_in_failover(builder) {
+        return open(builder, FailoverKind::Automatic, candidate, run_id);
+    }
+    // A master that has gone on since the backup has writes that no candidate has.
+    if let Some(command) = builder.group.unproven.then(|| after_restore::plan(builder)).flatten() {
+        return builder.propose(command);
+    }
+    if let Some(held_ms) = held_ms(builder).filter(|_| !builder.scene.is_taken_over()) {
+        if let Some((candidate, run_id)) = reinstate::stepped_down_primary(builder) {
+            return open(builder, FailoverKind::Automatic, candidate, run_id);
+        }
+        find_present_primary(builder);
+        if !builder.proposes() {
+            announce_outage(builder, &Selection::default());
+        }
+        builder.wake_by(builder.now.plus(held_ms));
+        return;
+    }
+    // A demoted primary is no agreed outage: INFO of its replicas was read when the new role was noticed.
+    let agreed_at = builder.memory.agreed_at;
+    if agreed_at.is_some_and(|at| waits_for_info(builder, fresh_since(at), at.plus(FRESH_INFO_MS))) {
+        return;
+    }
+    let selection = select(builder.scene, builder.memory, Purpose::Outage, builder.now);
+    let awaits = |(candidate, _): &(Address, RunId)| {
+        awaits_primary_until(builder.scene, builder.memory, *candidate, builder.now)
+    };
+    if let Some(until) = selection.chosen.as_ref().and_then(awaits) {
+        return builder.wake_by(until);
+    }
+    let chosen = selection.chosen.clone().or_else(|| reinstate::demoted_primary(builder));
+    if let Some((candidate, run_id)) = chosen {
+        return match record_members::accept_as_candidate(builder, candidate).filter(|_| selection.chosen.is_some()) {
+            Some(command) => builder.propose(command),
+            None => open(builder, FailoverKind::Automatic, candidate, run_id),
+        };
+    }
+    if let Some(command) = after_restore::plan(builder) {
+        return builder.propose(command);
+    }
+    record_members::plan(builder);
+    if builder.proposes() {
+        return;
+    }
+    if same_process::primary_elsewhere(builder) {
+        return;
+    }
+    wake_for_failed_candidates(builder);
+    if let Some((_, Some(until))) = selection.wait() {
+        builder.wake_by(builder.now.plus(until.0.saturating_sub(builder.scene.times.log.0)));
+    }
+    // Committed before a hand-over: only then the other nodes report the replicas that they would promote.
+    announce_outage(builder, &selection);
+    if builder.proposes() {
+        return;
+    }
+    match leader_handover::node_with_candidates(builder, &selection) {
+        leader_handover::Handover::Node(node) => builder.act(Action::HandOver(node)),
+        leader_handover::Handover::NotBefore(at) => builder.wake_by(at),
+        leader_handover::Handover::None => {}
+    }
+}
+
+/// The brake holds back promotions. A recorded primary that is a replica may follow a master that clients should have now, and that may
+/// have to go on record as another process first.
+fn find_present_primary(builder: &mut PlanBuilder<'_>) {
+    let primary = builder.group.primary;
+    let facts = builder.facts(primary).filter(|_| builder.is_connected(primary));
+    if facts.is_none_or(|(facts, _)| facts.role != Role::Replica) {
+        return;
+    }
+    match after_restore::plan(builder) {
+        Some(command) => builder.propose(command),
+        None => record_members::plan(builder),
+    }
+}
+
+/// Opens a failover to this process.
+pub(crate) fn open(builder: &mut PlanBuilder<'_>, kind: FailoverKind, candidate: Address, run_id: RunId) {
+    let (group, on) = builder.target();
+    builder.propose(Command::OpenFailover {
+        group,
+        on,
+        kind,
+        votes: builder.scene.tally.down,
+        silent_ms: builder.scene.silent_ms(builder.now),
+        candidate,
+        run_id,
+    });
+}
+
+/// How much longer the brake on flapping holds an automatic failover back.
+fn held_ms(builder: &PlanBuilder<'_>) -> Option<Age> {
+    if builder.scene.primary_is_gone() {
+        return None;
+    }
+    let known_at = if defects::is_on(Mutation::BrakeOfLeader) {
+        builder.memory.took_over_at
+    } else {
+        builder.memory.switch_known.map_or(builder.now, |(_, at)| at)
+    };
+    brake::held_ms(builder.group, builder.scene.times.log, builder.now.since(known_at))
+}
+
+/// From when on INFO counts as fresh in an outage that was agreed at `agreed_at`.
+fn fresh_since(agreed_at: Instant) -> Instant {
+    agreed_at.minus(FRESH_ENOUGH_MS)
+}
+
+/// Whether to wait, until `deadline` at most, for INFO from `since` on of every replica that is Up.
+pub(crate) fn waits_for_info(builder: &mut PlanBuilder<'_>, since: Instant, deadline: Instant) -> bool {
+    if builder.now >= deadline {
+        return false;
+    }
+    let fresh = |address: Address| builder.facts(address).is_some_and(|(_, at)| at >= since);
+    let stale = builder
+        .group
+        .replicas()
+        .any(|(address, member)| member.quarantine.is_none() && builder.sees_up(*address) && !fresh(*address));
+    if stale {
+        builder.wake_by(deadline);
+    }
+    stale
+}
+
+/// Commits the outage with the reasons against each replica, unless the same is recorded already.
+pub(crate) fn announce_outage(builder: &mut PlanBuilder<'_>, selection: &Selection) {
+    let replicas = selection.reasons();
+    let known = builder
+        .group
+        .abort
+        .as_ref()
+        .filter(|abort| abort.fault == Fault::NoGoodReplica)
+        .map(|abort| &abort.replicas);
+    let recorded = builder.group.outage.is_some() && (replicas.is_empty() || known == Some(&replicas));
+    if recorded {
+        return;
+    }
+    let (group, on) = builder.target();
+    builder.propose(Command::Outage {
+        group,
+        on,
+        votes: builder.scene.tally.down,
+        silent_ms: builder.scene.silent_ms(builder.now),
+        replicas,
+    });
+}
+
+pub(crate) fn wake_for_failed_candidates(builder: &mut PlanBuilder<'_>) {
+    let now = builder.now;
+    let ends = builder.memory.failed_candidates.values().map(|failed| failed.until);
+    if let Some(next) = ends.filter(|until| *until > now).min() {
+        builder.wake_by(next);
+    }
+}
+
+pub(crate) enum Demoted {
+    No,
+    Wait,
+    Yes,
+}
+
+/// Whether the committed primary keeps reporting `role:slave`, after a delayed order of a former leader or by hand.
+pub(crate) fn demoted(builder: &mut PlanBuilder<'_>) -> Demoted {
+    let primary = builder.group.primary;
+    let (Some((_, since)), true) = (builder.memory.demoted, builder.sees_up(primary)) else {
+        return Demoted::No;
+    };
+    let due = since.plus(DEMOTED_MS);
+    if builder.now < due {
+        builder.wake_by(due);
+        return Demoted::Wait;
+    }
+    // Needs a recent report from after the wait, and INFO of the replicas that is as fresh.
+    let fresh = due.max(builder.now.minus(DEMOTED_FRESH_MS));
+    builder.open_links_early();
+    builder.refresh_info_since(fresh);
+    let reported_again = builder.facts(primary).is_some_and(|(_, at)| at >= fresh);
+    if reported_again {
+        return Demoted::Yes;
+    }
+    builder.wake_by(builder.now.plus(DEMOTED_FRESH_MS));
+    Demoted::Wait
+}
+
+/// Commits the end of an outage when the primary is Up again.
+pub(crate) fn end_outage(builder: &mut PlanBuilder<'_>) {
+    if builder.group.outage.is_none() || !builder.sees_up(builder.group.primary) {
+        return;
+    }
+    if builder.scene.tally.down >= builder.group.config.quorum {
+        return;
+    }
+    let settled = builder.memory.took_over_at.plus(VOTES_SETTLE_MS);
+    if builder.now < settled {
+        builder.wake_by(settled);
+        return;
+    }
+    let (group, on) = builder.target();
+    builder.propose(Command::OutageOver { group, on });
+}
+
+/// Releases writes that were paused for a failover that ended without a switch.
+fn release_writes(builder: &mut PlanBuilder<'_>) {
+    let Some(paused) = &builder.memory.paused else { return };
+    let member = builder.group.members.contains_key(&paused.address);
+    if member && !builder.order_under_way(paused.address) {
+        builder.order(paused.address, &paused.run_id, Order::Unpause);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+
+    use cfgserver_model::testing::group;
+
+    use super::*;
+    use crate::detection::Tally;
+    use crate::planner::testing::scene;
+    use crate::planner::{Memory, Scene};
+
+    /// Until when a single Down vote of three nodes waits, if `up` others saw the primary Up, and only one from
+    /// `EXPIRED_AT` on.
+    fn waits_until(up: u32, now: Instant) -> Option<Instant> {
+        let group = group();
+        let mut memory = Memory::new(Instant(0));
+        let mut waits = None;
+        for (up, at) in [(up, Instant(0)), (1, EXPIRED_AT), (1, now)] {
+            let tally = Tally {
+                down: 1,
+                up,
+                electorate: 3,
+                ..Tally::default()
+            };
+            let scene = Scene {
+                group: &group,
+                tally: &tally,
+                ..scene()
+            };
+            memory.observe(&scene, at);
+            waits = others_may_disagree(&PlanBuilder::new(&scene, &memory, at));
+        }
+        waits
+    }
+
+    const EXPIRED_AT: Instant = Instant(100_000);
+
+    /// Three lost reports in a row must not let one vote open a failover of a primary that both other nodes see Up.
+    #[test]
+    fn a_minority_waits_when_the_votes_of_a_majority_that_saw_the_primary_up_expire() {
+        let settled = EXPIRED_AT.plus(MINORITY_SETTLE_MS);
+        assert_eq!(waits_until(2, EXPIRED_AT), Some(settled));
+        assert_eq!(waits_until(2, settled), None, "the wait is over");
+        assert_eq!(waits_until(1, EXPIRED_AT), None, "no majority saw the primary up");
+    }
+}

@@ -1,0 +1,381 @@
+//! Stage Reconfigure: the switch is committed. The old primary follows the new one first, if it can be reached; then
+//! the other replicas do, at most parallel-syncs at a time; then the failover ends.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Age, Facts, Failover, FailoverKind, Instant, Mode, ReconfStep, Role, Stage};
+use cfgserver_state::Command;
+
+use crate::planner::candidates::release::needs_upgrade;
+use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::safety::identity::same_replid;
+use crate::planner::safety::returned_primary;
+use crate::planner::safety::sync_source::has_keys_alone;
+use crate::planner::sources::{Source, may_copy_new_primary, order_to_copy, recorded_process};
+use crate::planner::{Order, OrderFault, record_members, same_process};
+
+/// A replica that got the order and does not follow within this time is given up (Sentinel's 10 s).
+const SENT_MS_MAX: Age = 10_000;
+/// An older replica that does not follow within this time needs a full copy, and cannot load it before its upgrade.
+const TOO_OLD_MS: Age = 3_000;
+/// Pause before a failed order is repeated.
+const RETRY_MS: Age = 1_000;
+/// Period of INFO while replicas are reconfigured.
+const REFRESH_MS: Age = 200;
+
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
+    let reached = reached(builder, steps);
+    if !reached.is_empty() {
+        let (group, on) = builder.target();
+        builder.propose(Command::Reconfigured {
+            group,
+            on,
+            epoch: failover.epoch,
+            steps: reached.clone(),
+        });
+    }
+    let now_at = |address: &Address, step: ReconfStep| reached.get(address).copied().unwrap_or(step);
+    let steps: BTreeMap<Address, ReconfStep> = steps
+        .iter()
+        .map(|(address, step)| (*address, now_at(address, *step)))
+        .collect();
+    // A replica that has more than the new primary would lose that.
+    if builder.group.config.mode == Mode::Manage && !returned_primary::is_suspected(builder) {
+        reconfigure_old_primary(builder, failover, &steps);
+        reconfigure_replicas(builder, failover, &steps);
+    }
+    if !builder.proposes() {
+        end(builder, failover, &steps);
+    }
+    same_process::plan(builder);
+    if !builder.proposes() {
+        record_members::plan(builder);
+    }
+    watch_progress(builder, &steps);
+}
+
+/// The steps that replicas have reached since the last commit.
+fn reached(builder: &PlanBuilder<'_>, steps: &BTreeMap<Address, ReconfStep>) -> BTreeMap<Address, ReconfStep> {
+    let mut reached = BTreeMap::new();
+    for (address, step) in steps {
+        let next = next_step(builder, *address, *step);
+        if next > *step {
+            reached.insert(*address, next);
+        }
+    }
+    reached
+}
+
+fn next_step(builder: &PlanBuilder<'_>, address: Address, step: ReconfStep) -> ReconfStep {
+    if matches!(step, ReconfStep::Done | ReconfStep::GivenUp) {
+        return step;
+    }
+    if unreachable(builder, address) {
+        return step;
+    }
+    // An old primary that stepped down before the switch follows already, but its clients must still be disconnected.
+    let order = follow_order(builder, address);
+    let no_follow_order = !matches!(order, FollowOrder::Accepted { .. } | FollowOrder::Refused);
+    if step == ReconfStep::Waiting && no_follow_order && stepped_down(builder, address) {
+        return step;
+    }
+    // The order was sent while the bridge was out of reach. It ends the replication from the bridge.
+    let seen = builder.facts(address);
+    let is_leaving = match order {
+        FollowOrder::UnderWay | FollowOrder::Accepted { .. } => true,
+        FollowOrder::Failed { at, maybe_done } => maybe_done && seen.as_ref().is_none_or(|(_, read_at)| *read_at <= at),
+        FollowOrder::None | FollowOrder::Refused => false,
+    };
+    match behind_bridge(builder, address) {
+        _ if is_leaving => {}
+        Behind::InSync => return ReconfStep::Done,
+        // One that cannot load the copy of its bridge would keep the failover open. A later repair looks after it.
+        Behind::CutOff if builder.now.since(builder.attempt().entered_at) >= SENT_MS_MAX => return ReconfStep::GivenUp,
+        Behind::CutOff => return step,
+        Behind::Nothing => {}
+    }
+    let following = seen.filter(|(facts, _)| follows(builder, facts));
+    let entered_at = builder.attempt().entered_at;
+    if let Some((facts, _)) = following {
+        let synced = facts.primary_link_up && !facts.sync_in_progress;
+        let is_too_old = needs_upgrade(builder.group, builder.scene.sightings, address).is_some();
+        return match synced {
+            true => ReconfStep::Done,
+            // It begins a copy again and again that it cannot load.
+            false if is_too_old && builder.now.since(entered_at) >= TOO_OLD_MS => ReconfStep::GivenUp,
+            false => ReconfStep::InProgress,
+        };
+    }
+    match order {
+        FollowOrder::Refused => ReconfStep::GivenUp,
+        FollowOrder::Accepted { at } if builder.now.since(at) >= SENT_MS_MAX => ReconfStep::GivenUp,
+        FollowOrder::Accepted { .. } => step.max(ReconfStep::Sent),
+        // A former leader sent the order, or the replica followed once and was then reconfigured by another order.
+        FollowOrder::None | FollowOrder::Failed { .. } | FollowOrder::UnderWay
+            if step > ReconfStep::Waiting && builder.now.since(entered_at) >= SENT_MS_MAX =>
+        {
+            ReconfStep::GivenUp
+        }
+        // It gets no order, and `status` leaves its keys to an operator only when no failover is open.
+        FollowOrder::None if has_the_only_keys(builder, address) && builder.now.since(entered_at) >= SENT_MS_MAX => {
+            ReconfStep::GivenUp
+        }
+        FollowOrder::None | FollowOrder::Failed { .. } | FollowOrder::UnderWay => step,
+    }
+}
+
+/// Whether a member has keys, and the new primary has none.
+fn has_the_only_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let both = builder.facts(builder.group.primary).zip(builder.facts(address));
+    both.is_some_and(|((primary, _), (own, _))| has_keys_alone(builder.group, &primary, &own))
+}
+
+/// Whether this is the old primary of a coordinated failover.
+fn stepped_down(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let failover = builder.group.failover.as_ref();
+    failover.is_some_and(|open| open.kind == FailoverKind::Coordinated && open.old_primary == address)
+}
+
+fn follows(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+    // An instance whose own FAILOVER does not end still holds writes back.
+    if facts.role != Role::Replica || facts.failing_over == Some(true) {
+        return false;
+    }
+    match facts.primary {
+        Some(primary) => primary == builder.group.primary,
+        // It follows a host name, so the replication id decides. Only the newer id of the new primary counts: replicas
+        // of the old primary have the older one.
+        None => facts.primary_link_up && same_replid(facts.lineage.as_ref(), builder.group.primary_lineage()),
+    }
+}
+
+/// How a replica gets the writes of the new primary through the bridge of its region, which gets the order for both.
+#[derive(PartialEq, Eq)]
+enum Behind {
+    /// It does not follow a bridge, or one that gets no writes itself.
+    Nothing,
+    /// The bridge is on its way.
+    CutOff,
+    InSync,
+}
+
+fn behind_bridge(builder: &PlanBuilder<'_>, address: Address) -> Behind {
+    let (Source::Bridge(bridge), Some((facts, _))) = (Source::of(builder.scene, address), builder.facts(address))
+    else {
+        return Behind::Nothing;
+    };
+    // The new primary may need each of them before it accepts writes.
+    let primary = builder.facts(builder.group.primary);
+    if primary.is_some_and(|(primary, _)| primary.needs_replicas) {
+        return Behind::Nothing;
+    }
+    let stage = builder.group.failover.as_ref().map(|failover| &failover.stage);
+    let is_given_up =
+        matches!(stage, Some(Stage::Reconfigure { steps }) if steps.get(&bridge) == Some(&ReconfStep::GivenUp));
+    if facts.primary != Some(bridge) || is_given_up || !builder.sees_up(bridge) {
+        return Behind::Nothing;
+    }
+    match facts.is_receiving() {
+        true => Behind::InSync,
+        false => Behind::CutOff,
+    }
+}
+
+/// State of this leader's order to follow the new primary.
+enum FollowOrder {
+    None,
+    UnderWay,
+    Accepted {
+        at: Instant,
+    },
+    /// `maybe_done`: the reply was lost, and the order may have taken effect.
+    Failed {
+        at: Instant,
+        maybe_done: bool,
+    },
+    Refused,
+}
+
+fn follow_order(builder: &PlanBuilder<'_>, address: Address) -> FollowOrder {
+    let primary = builder.group.primary;
+    let is_follow = |order: &Order| matches!(order, Order::Follow { primary: followed, .. } if *followed == primary);
+    match builder.last_order(address, builder.attempt().entered_at, is_follow) {
+        OrderView::None => FollowOrder::None,
+        OrderView::UnderWay => FollowOrder::UnderWay,
+        OrderView::Ended(memory) => match &memory.answer {
+            Some(Ok(_)) => FollowOrder::Accepted { at: memory.at },
+            Some(Err(OrderFault::Refused(_))) => FollowOrder::Refused,
+            answer => FollowOrder::Failed {
+                at: memory.at,
+                maybe_done: matches!(answer, Some(Err(OrderFault::Unknown))),
+            },
+        },
+    }
+}
+
+/// Whether the failover does not wait for a member: it is out of reach of orders, removed, quarantined, promoted by others in another
+/// region, or the primary at another address.
+fn unreachable(builder: &PlanBuilder<'_>, address: Address) -> bool {
+    let Some(member) = builder.group.members.get(&address) else {
+        return true;
+    };
+    let seen = builder.facts(address).map(|(facts, _)| facts);
+    let is_left_alone = seen
+        .as_ref()
+        .is_some_and(|facts| builder.scene.is_left_abroad(address, facts));
+    let process = seen.map(|facts| facts.run_id.clone()).or_else(|| member.run_id.clone());
+    let is_primary = process.is_some_and(|run_id| same_process::is_primary_itself(builder.group, &run_id));
+    member.quarantine.is_some() || is_left_alone || is_primary || builder.out_of_reach(address)
+}
+
+fn reconfigure_old_primary(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
+    let address = failover.old_primary;
+    if let Some(step) = steps.get(&address) {
+        reconfigure(builder, failover, address, *step);
+    }
+    let Some(paused) = builder.memory.paused.clone().filter(|paused| paused.address == address) else {
+        return;
+    };
+    // The order has disconnected its clients; the pause may still hold up its replication link.
+    let reconfigured = steps.get(&address).is_none_or(|step| *step > ReconfStep::Waiting);
+    let settled = reconfigured || matches!(follow_order(builder, address), FollowOrder::Refused);
+    // A new leader knows of the pause from the log, and may have no connection yet.
+    let reachable = failover.kind != FailoverKind::Coordinated
+        || matches!(builder.link(address, &paused.run_id), LinkView::Ready { .. });
+    if settled && reachable && builder.group.members.contains_key(&address) && !builder.order_under_way(address) {
+        builder.order(address, &paused.run_id, Order::Unpause);
+    }
+}
+
+fn reconfigure_replicas(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
+    let replicas = || steps.iter().filter(|(address, _)| **address != failover.old_primary);
+    let in_progress = |address: Address, step: ReconfStep| {
+        let ordered = matches!(step, ReconfStep::Sent | ReconfStep::InProgress);
+        (ordered && !unreachable(builder, address)) || builder.order_under_way(address)
+    };
+    // It may be copying already: it keeps its slot, and gets the order again.
+    let in_doubt = |address: Address, step: ReconfStep| {
+        let maybe_done = matches!(
+            follow_order(builder, address),
+            FollowOrder::Failed { maybe_done: true, .. }
+        );
+        maybe_done && step == ReconfStep::Waiting && !unreachable(builder, address)
+    };
+    let again: Vec<Address> = replicas()
+        .filter(|(address, step)| in_doubt(**address, **step))
+        .map(|(address, _)| *address)
+        .collect();
+    let busy = replicas()
+        .filter(|(address, step)| in_progress(**address, **step))
+        .count();
+    let mut slots = (builder.group.config.parallel_syncs.max(1) as usize).saturating_sub(busy);
+    let waiting: Vec<(Address, ReconfStep)> = replicas()
+        .filter(|(address, step)| **step == ReconfStep::Waiting && !in_progress(**address, **step))
+        .filter(|(address, _)| !again.contains(address))
+        .map(|(address, step)| (*address, *step))
+        .collect();
+    for address in again {
+        // Another replica may have got the slot while this one was out of reach.
+        if slots > 0 {
+            reconfigure(builder, failover, address, ReconfStep::Waiting);
+            slots -= 1;
+        }
+    }
+    for (address, step) in waiting {
+        if slots > 0 && reconfigure(builder, failover, address, step) {
+            slots -= 1;
+        }
+    }
+}
+
+/// Orders an instance to follow the new primary, if that is due. Returns whether the order is sent.
+fn reconfigure(builder: &mut PlanBuilder<'_>, failover: &Failover, address: Address, step: ReconfStep) -> bool {
+    if step != ReconfStep::Waiting || !builder.takes_orders(address) || unreachable(builder, address) {
+        return false;
+    }
+    if behind_bridge(builder, address) != Behind::Nothing {
+        return false;
+    }
+    if builder.order_under_way(address) || !may_copy_new_primary(builder, address) {
+        return false;
+    }
+    if let FollowOrder::Failed { at, .. } = follow_order(builder, address) {
+        let retry_at = at.plus(RETRY_MS);
+        if builder.now < retry_at {
+            builder.wake_by(retry_at);
+            return false;
+        }
+    }
+    let Some(run_id) = recorded_process(builder, address) else {
+        return false;
+    };
+    let is_master = builder
+        .facts(address)
+        .is_some_and(|(facts, _)| facts.role == Role::Primary);
+    let was_primary = address == failover.old_primary || is_master;
+    order_to_copy(builder, (address, &run_id), builder.group.primary, was_primary)
+}
+
+/// Ends the failover when all replicas are settled, the time is over, the new primary is down or lost its data, or no
+/// orders may be sent any more.
+fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, steps: &BTreeMap<Address, ReconfStep>) {
+    let deadline = builder
+        .attempt()
+        .entered_at
+        .plus(builder.group.config.failover_timeout_ms);
+    let settled = |address: &Address, step: &ReconfStep| {
+        matches!(step, ReconfStep::Done | ReconfStep::GivenUp) || unreachable(builder, *address)
+    };
+    let all_settled = steps.iter().all(|(address, step)| settled(address, step));
+    let down_again = builder.scene.outage_agreed()
+        || builder.memory.emptied_at().is_some()
+        || returned_primary::is_suspected(builder);
+    let out_of_time = builder.now >= deadline || builder.group.config.mode == Mode::Observe;
+    if !all_settled && !down_again && !out_of_time {
+        builder.wake_by(deadline);
+        return;
+    }
+    if all_settled && builder.sees_down(builder.group.primary) && !down_again && !out_of_time {
+        // The failover stays open while this node sees the new primary Down.
+        builder.wake_by(deadline);
+        return;
+    }
+    let (group, on) = builder.target();
+    builder.propose(Command::EndFailover {
+        group,
+        on,
+        epoch: failover.epoch,
+        timed_out: !all_settled,
+    });
+}
+
+/// Reads INFO often while replicas are reconfigured.
+fn watch_progress(builder: &mut PlanBuilder<'_>, steps: &BTreeMap<Address, ReconfStep>) {
+    let moving = |address: Address, step: ReconfStep| match step {
+        ReconfStep::Sent | ReconfStep::InProgress => true,
+        // The new primary may get keys at any moment.
+        ReconfStep::Waiting => has_the_only_keys(builder, address),
+        ReconfStep::Done | ReconfStep::GivenUp => false,
+    };
+    let any = steps
+        .iter()
+        .any(|(address, step)| moving(*address, *step) && !unreachable(builder, *address));
+    if !any {
+        return;
+    }
+    let asked_at = builder
+        .memory
+        .info_asked_at
+        .unwrap_or_default()
+        .max(builder.attempt().entered_at);
+    let due = asked_at.plus(REFRESH_MS);
+    if builder.now >= due {
+        builder.act(crate::planner::Action::RefreshInfo);
+    } else {
+        builder.wake_by(due);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

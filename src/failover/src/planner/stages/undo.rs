@@ -1,0 +1,209 @@
+//! Stage Undo: a coordinated failover was given up. The old primary gets its role and its writes back, and only then
+//! the failover ends, so that a new leader continues this if the present one dies.
+
+use cfgserver_model::{Age, Facts, Failover, Fault, Role};
+use cfgserver_state::Command;
+
+use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::stages::promote::PAUSE_MS;
+use crate::planner::{Order, OrderFault};
+
+/// Time limit of this stage. A pause has run out by then, and an old primary that does not reply is left to a repair or
+/// to the next failover.
+const UNDO_MS: Age = PAUSE_MS + 1_000;
+/// Pause before the order is repeated.
+const RETRY_MS: Age = 100;
+
+pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &Fault) {
+    match undo(builder, failover) {
+        Undone::Yes => end(builder, failover, fault),
+        Undone::NotYet => {
+            let deadline = builder.attempt().entered_at.plus(UNDO_MS);
+            if builder.now >= deadline {
+                end(builder, failover, fault);
+            } else {
+                builder.wake_by(deadline);
+            }
+        }
+    }
+}
+
+enum Undone {
+    Yes,
+    NotYet,
+}
+
+fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
+    let primary = failover.old_primary;
+    let known = failover.old_run_id.clone();
+    let Some(run_id) = known.filter(|_| builder.group.members.contains_key(&primary)) else {
+        return Undone::Yes;
+    };
+    match builder.link(primary, &run_id) {
+        LinkView::Ready { .. } => {}
+        // A pause ends with its process.
+        LinkView::Refused | LinkView::OtherProcess => return Undone::Yes,
+        // The next failover does not wait for an old primary that may be dead.
+        LinkView::NotYet if builder.scene.outage_agreed() => return Undone::Yes,
+        LinkView::NotYet => return Undone::NotYet,
+    }
+    let is_take_back = |order: &Order| *order == Order::TakeBack;
+    match builder.last_order(primary, builder.attempt().entered_at, is_take_back) {
+        OrderView::UnderWay => return Undone::NotYet,
+        OrderView::Ended(memory) => match &memory.answer {
+            Some(Ok(Some(facts))) if accepts_writes(facts) => return Undone::Yes,
+            Some(Err(OrderFault::OtherProcess | OrderFault::Unreachable)) => return Undone::Yes,
+            _ => {
+                let retry_at = memory.at.plus(RETRY_MS);
+                if builder.now < retry_at {
+                    builder.wake_by(retry_at);
+                    return Undone::NotYet;
+                }
+            }
+        },
+        OrderView::None => {}
+    }
+    if !builder.order_under_way(primary) {
+        builder.order(primary, &run_id, Order::TakeBack);
+    }
+    Undone::NotYet
+}
+
+fn accepts_writes(facts: &Facts) -> bool {
+    facts.role == Role::Primary && facts.failing_over != Some(true)
+}
+
+fn end(builder: &mut PlanBuilder<'_>, failover: &Failover, fault: &Fault) {
+    let (group, on) = builder.target();
+    builder.propose(Command::AbortFailover {
+        group,
+        on,
+        epoch: failover.epoch,
+        fault: fault.clone(),
+    });
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::{FailoverKind, Group, Instant, RunId, Stage, Timestamp};
+
+    use super::*;
+    use crate::detection::Tally;
+    use crate::planner::memory::{LinkMemory, OrderMemory};
+    use crate::planner::testing::scene;
+    use crate::planner::{self, Action, LinkFault, Memory, Scene};
+
+    const NOW: Instant = Instant(1_000_000);
+
+    struct Case {
+        group: Group,
+        tally: Tally,
+        memory: Memory,
+    }
+
+    impl Case {
+        fn new() -> Self {
+            let mut group = group();
+            group.members.insert(ADDRESSES[1], member("b"));
+            group.epoch = 1;
+            group.failover = Some(Failover {
+                by: None,
+                epoch: 1,
+                kind: FailoverKind::Coordinated,
+                candidate: ADDRESSES[1],
+                candidate_run_id: RunId::new("b"),
+                old_primary: ADDRESSES[0],
+                old_run_id: Some(RunId::new("a")),
+                opened_at: Timestamp(0),
+                twin: None,
+                stage: Stage::Undo { fault: Fault::Timeout },
+            });
+            Self {
+                group,
+                tally: Tally::default(),
+                memory: Memory::new(NOW),
+            }
+        }
+
+        fn plan_at(&mut self, now: Instant) -> Vec<Action> {
+            let scene = Scene {
+                group: &self.group,
+                tally: &self.tally,
+                ..scene()
+            };
+            self.memory.observe(&scene, NOW);
+            planner::plan(&scene, &self.memory, now).actions
+        }
+
+        fn ends_at(&mut self, now: Instant) -> bool {
+            let mut actions = self.plan_at(now).into_iter();
+            actions.any(|action| {
+                matches!(
+                    action,
+                    Action::Propose(Command::AbortFailover {
+                        fault: Fault::Timeout,
+                        ..
+                    })
+                )
+            })
+        }
+
+        fn open(&mut self, role: Role) {
+            let open = LinkMemory::Open {
+                facts: Arc::new(facts("a", role)),
+                facts_at: NOW,
+                reading: false,
+            };
+            self.memory.links.insert(ADDRESSES[0], open);
+        }
+
+        fn answered(&mut self, role: Role) {
+            let answered = OrderMemory {
+                order: Order::TakeBack,
+                at: NOW,
+                epoch: Some(1),
+                answer: Some(Ok(Some(Arc::new(facts("a", role))))),
+            };
+            self.memory.orders.insert(ADDRESSES[0], answered);
+        }
+    }
+
+    #[test]
+    fn the_failover_ends_when_the_old_primary_accepts_writes_again() {
+        let mut case = Case::new();
+        assert_eq!(case.plan_at(NOW), [Action::OpenLink(ADDRESSES[0])]);
+        case.open(Role::Replica);
+        let ordered = |actions: &[Action]| matches!(actions, [Action::Order { address, order: Order::TakeBack, .. }] if *address == ADDRESSES[0]);
+        assert!(ordered(&case.plan_at(NOW)));
+        case.answered(Role::Replica);
+        assert_eq!(case.plan_at(NOW), [], "the order is repeated after a pause");
+        assert!(ordered(&case.plan_at(NOW.plus(RETRY_MS))), "the order is repeated");
+        case.answered(Role::Primary);
+        assert!(case.ends_at(NOW));
+    }
+
+    #[test]
+    fn an_old_primary_without_a_reply_is_waited_for_until_its_pause_has_ended() {
+        let mut case = Case::new();
+        case.memory.links.insert(ADDRESSES[0], LinkMemory::Opening);
+        assert!(!case.ends_at(NOW.plus(UNDO_MS - 1)));
+        assert!(case.ends_at(NOW.plus(UNDO_MS)));
+        case.tally.down = 1;
+        assert!(case.ends_at(NOW), "the next failover must begin");
+    }
+
+    #[test]
+    fn the_failover_ends_when_the_process_of_the_old_primary_is_gone() {
+        let mut case = Case::new();
+        let refused = LinkMemory::Failed {
+            at: NOW,
+            fault: LinkFault::Refused,
+        };
+        case.memory.links.insert(ADDRESSES[0], refused);
+        assert!(case.ends_at(NOW));
+    }
+}

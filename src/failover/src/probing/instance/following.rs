@@ -1,0 +1,156 @@
+//! What the probe of an instance goes by: settings and role, how closely this node watches, and what is going on in the
+//! group.
+
+use std::sync::Arc;
+
+use cfgserver_model::runtime_settings::Period;
+use cfgserver_model::{Address, Age, Facts, Group, GroupConfig, Instant, Role, Verdict};
+
+use super::{Action, Connection, InstanceProbe, Request, Slot, Turn};
+use crate::detection::{DetectorRules, ProbeLevel, REMOTE_MS};
+use crate::probing::{GroupContext, ProbeSettings};
+
+/// Period of INFO while something is going on.
+const INFO_FAST_MS: Age = 1_000;
+/// The same for a primary without replicas: one that joins can replace it only when it is known.
+const INFO_ALONE_MS: Age = 2_000;
+/// A member without an address is down after this time: another process has its former one, so there is no silence to wait out.
+const NO_ADDRESS_MS: Age = 1_000;
+
+impl InstanceProbe {
+    /// `old`: the former context, when there is a new one.
+    pub(super) fn follow(&mut self, old: Option<&GroupContext>, turn: &mut Turn<'_>) {
+        let now = turn.now;
+        let same_settings = Arc::ptr_eq(turn.runtime_settings, &self.runtime_settings);
+        let before = *self.detector.rules();
+        let pace = self.pace(now);
+        if old.is_none() && same_settings && pace == before.pace {
+            return;
+        }
+        self.runtime_settings = turn.runtime_settings.clone();
+        let rules = rules(&self.context.group, self.address, pace, turn);
+        self.detector.configure(rules, now);
+        let requested = old.is_some_and(|old| self.context.wants_info_since(old));
+        let now_alert = rules.pace == ProbeLevel::Alert && before.pace != ProbeLevel::Alert;
+        if rules.recorded != before.recorded || now_alert {
+            self.ping_at = now;
+            self.info_at = now;
+        } else if requested {
+            self.info_at = now;
+        }
+        self.ping_at = self.ping_at.min(self.phase.next(now, rules.period_ms()));
+        if before.pace == ProbeLevel::Remote && !matches!(rules.pace, ProbeLevel::Remote | ProbeLevel::Alert) {
+            // A new leader looks at thousands: not at all of them in the same moment.
+            let soon = self.phase.next(now, INFO_FAST_MS);
+            self.info_asked_at = soon.minus(self.info_period_ms(turn.settings));
+            self.info_at = self.info_at.min(soon);
+        }
+        if let Some(old) = old.filter(|old| !Arc::ptr_eq(&old.group, &self.context.group)) {
+            self.follow_config(&old.group.config, turn);
+        }
+        if rules.recorded != before.recorded {
+            // Subscribers know the instance as down under its former role: publish it as down under the new one, too.
+            self.announce_verdict(Verdict::Unknown, turn);
+        }
+    }
+
+    /// How closely to watch.
+    fn pace(&self, now: Instant) -> ProbeLevel {
+        if self.context.is_alert(now) {
+            return ProbeLevel::Alert;
+        }
+        let recorded = self.context.group.recorded_role(self.address);
+        self.context.levels.pace(recorded, &self.detector, self.is_connected())
+    }
+
+    /// How long after one INFO the next one is due.
+    pub(super) fn info_period_ms(&self, settings: &ProbeSettings) -> Age {
+        let rules = self.detector.rules();
+        // What comes after loading, which instance is a master without being the primary, and that writes are accepted again,
+        // must not wait.
+        let unsettled = |facts: &Facts| {
+            facts.loading
+                || match facts.role {
+                    Role::Replica => !facts.primary_link_up,
+                    Role::Primary => rules.recorded == Role::Replica,
+                }
+        };
+        let fast = rules.pace == ProbeLevel::Alert
+            || self.detector.says_wrong_role()
+            || self.sighting.facts().is_none_or(unsettled)
+            || self.sighting.lacks_info()
+            || self.sighting.refuses_writes();
+        let usual_ms = match rules.pace {
+            ProbeLevel::Remote => settings.info_every_ms.max(REMOTE_MS),
+            _ => settings.info_every_ms,
+        };
+        let calm_ms = self.runtime_settings.changed_ms(Period::Info).unwrap_or(usual_ms);
+        if fast {
+            INFO_FAST_MS.min(calm_ms)
+        } else if self.may_get_its_first_replica() {
+            INFO_ALONE_MS.min(calm_ms)
+        } else {
+            calm_ms
+        }
+    }
+
+    /// Whether this node leads, or may lead next, and the instance is a primary without a known replica.
+    fn may_get_its_first_replica(&self) -> bool {
+        let group = &self.context.group;
+        self.context.levels.replicas == ProbeLevel::Calm && group.primary == self.address && group.members.len() == 1
+    }
+
+    /// The cluster has changed what the name shows of it.
+    pub(super) fn rename(&mut self, turn: &mut Turn<'_>) {
+        if std::mem::replace(&mut self.named, turn.name) != turn.name {
+            for slot in [Slot::A, Slot::B] {
+                self.send(slot, Request::Name, turn);
+            }
+        }
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        matches!(self.connections[self.main as usize], Connection::Open(_))
+    }
+
+    /// The instance wants another user or password now, speaks TLS or no more, or calls commands something else.
+    fn follow_config(&mut self, old: &GroupConfig, turn: &mut Turn<'_>) {
+        let new = &self.context.group.config;
+        let same_login = old.access() == new.access();
+        if same_login && old.renamed == new.renamed {
+            return;
+        }
+        let (now, main) = (turn.now, self.main);
+        if same_login
+            && self.connection(main.other()).is_none()
+            && let Some(open) = self.connection(main).open()
+        {
+            // Nothing that counts on the connection is lost for a name.
+            open.hides_sentinels = false;
+            turn.actions.push(Action::RenameCommands(main));
+            self.ping_at = now;
+            self.info_at = now;
+            return;
+        }
+        self.close(main, turn);
+        self.close(main.other(), turn);
+        self.pause.reset();
+        self.connect_at = now;
+    }
+}
+
+pub(super) fn rules(group: &Group, address: Address, pace: ProbeLevel, turn: &Turn<'_>) -> DetectorRules {
+    let config = &group.config;
+    DetectorRules {
+        recorded: group.recorded_role(address),
+        down_after_ms: match address.is_placeholder() {
+            true => config.silence_ms().min(NO_ADDRESS_MS),
+            false => config.silence_ms(),
+        },
+        refused_after_ms: config.refused_after_ms,
+        reboot_down_after_ms: config.reboot_down_after_ms,
+        floor_ms: turn.settings.floor_ms,
+        ceiling_ms: turn.runtime_settings.period_ms(Period::Ping),
+        pace,
+    }
+}

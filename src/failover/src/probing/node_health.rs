@@ -1,0 +1,145 @@
+//! What a node has to know of itself before it judges others: that it stood still, or cannot open connections.
+
+use cfgserver_model::runtime_settings::{Period, RuntimeSettings};
+use cfgserver_model::{Age, Event, EventKind, Histogram, Instant};
+
+use crate::detection::{Stall, StallDetector};
+
+/// How often [`NodeHealth::tick`] is called.
+pub const TICK_MS: Age = 50;
+/// How long a stall is shown after it ended.
+const SHOWN_MS: Age = 2_000;
+/// How often it is logged that this node cannot open connections: it concerns all instances.
+const OWN_WANT_EVERY_MS: Age = 10_000;
+
+#[derive(Debug)]
+pub struct NodeHealth {
+    stalls: StallDetector,
+    /// Stalls that a tick has returned.
+    returned: u64,
+    /// `+tilt` was the last event.
+    tilted: bool,
+    own_want_logged_at: Option<Instant>,
+    latency: Histogram,
+}
+
+impl NodeHealth {
+    /// A node that is well. A pause longer than `stall_ms` is a stall.
+    pub fn new(stall_ms: Age, now: Instant) -> Self {
+        Self {
+            stalls: StallDetector::new(TICK_MS, stall_ms, now),
+            returned: 0,
+            tilted: false,
+            own_want_logged_at: None,
+            latency: Histogram::default(),
+        }
+    }
+
+    /// The node runs. Returns the stalls since the last tick, and `+tilt` or `-tilt` when it is time for one.
+    pub fn tick(&mut self, runtime_settings: &RuntimeSettings, now: Instant) -> (Vec<Stall>, Option<Event>) {
+        if let Some(stall_ms) = runtime_settings.changed_ms(Period::TiltTrigger) {
+            self.stalls.configure(stall_ms);
+        }
+        let mut returned = self.returned;
+        let stalls = self.observe(&mut returned, now);
+        self.returned = returned;
+        let entered = self.stalled_since(now).is_some();
+        let event = (entered != self.tilted).then(|| Event::seen_here(None, EventKind::Tilt { entered }));
+        self.tilted = entered;
+        (stalls, event)
+    }
+
+    /// The stalls after the first `seen` ones. Every probe calls this before it judges: after a stall, any task may be the
+    /// first to run, and would take the pause for the silence of its instance.
+    pub fn observe(&mut self, seen: &mut u64, now: Instant) -> Vec<Stall> {
+        self.stalls.tick(now);
+        let stalls = self.stalls.after(*seen).collect();
+        *seen = self.stalls.count();
+        stalls
+    }
+
+    pub fn stall_count(&self) -> u64 {
+        self.stalls.count()
+    }
+
+    /// The start of the last stall, while it is shown (`sentinel_tilt`).
+    pub fn stalled_since(&self, now: Instant) -> Option<Instant> {
+        let stall = self.stalls.last()?;
+        (now.since(stall.to) < SHOWN_MS).then_some(stall.from)
+    }
+
+    /// An instance took so long to answer PING.
+    pub(super) fn answered_after(&mut self, ms: Age) {
+        self.latency.observe(ms);
+    }
+
+    /// How long instances took to answer PING.
+    pub fn latency(&self) -> Histogram {
+        self.latency
+    }
+
+    /// This node cannot open a connection. Returns whether that is to be logged.
+    pub(super) fn lacks_connections(&mut self, now: Instant) -> bool {
+        let logs = self
+            .own_want_logged_at
+            .is_none_or(|at| now.since(at) >= OWN_WANT_EVERY_MS);
+        if logs {
+            self.own_want_logged_at = Some(now);
+        }
+        logs
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::runtime_settings::RuntimeSetting;
+
+    use super::*;
+
+    fn tilts(health: &mut NodeHealth, settings: &RuntimeSettings, now: u64) -> (usize, Option<bool>) {
+        let (stalls, event) = health.tick(settings, Instant(now));
+        let entered = event.map(|event| matches!(event.kind, EventKind::Tilt { entered: true }));
+        (stalls.len(), entered)
+    }
+
+    #[test]
+    fn a_stall_is_returned_once_and_shown_for_two_seconds() {
+        let settings = RuntimeSettings::default();
+        let mut health = NodeHealth::new(500, Instant(10_000));
+        assert_eq!(tilts(&mut health, &settings, 10_050), (0, None));
+        assert_eq!(tilts(&mut health, &settings, 12_000), (1, Some(true)));
+        assert_eq!(health.stalled_since(Instant(12_000)), Some(Instant(10_100)));
+        for now in (12_050..14_000).step_by(50) {
+            assert_eq!(tilts(&mut health, &settings, now), (0, None));
+        }
+        assert_eq!(tilts(&mut health, &settings, 14_000), (0, Some(false)));
+    }
+
+    #[test]
+    fn a_stall_that_a_probe_noticed_first_is_returned_all_the_same() {
+        let settings = RuntimeSettings::default();
+        let mut health = NodeHealth::new(500, Instant(10_000));
+        let (mut one, mut other) = (0, 0);
+        assert_eq!(health.observe(&mut one, Instant(12_000)).len(), 1);
+        assert_eq!(health.observe(&mut one, Instant(12_001)).len(), 0);
+        assert_eq!(health.observe(&mut other, Instant(12_001)).len(), 1);
+        assert_eq!(tilts(&mut health, &settings, 12_002), (1, Some(true)));
+    }
+
+    #[test]
+    fn another_tilt_trigger_counts_from_the_next_tick_on() {
+        let mut settings = RuntimeSettings::default();
+        settings.set(RuntimeSetting::Period(Period::TiltTrigger, 5_000));
+        let mut health = NodeHealth::new(500, Instant(10_000));
+        assert_eq!(tilts(&mut health, &settings, 10_050), (0, None));
+        assert_eq!(tilts(&mut health, &settings, 14_000), (0, None));
+    }
+
+    #[test]
+    fn that_no_connection_can_be_opened_is_logged_now_and_then() {
+        let mut health = NodeHealth::new(500, Instant(10_000));
+        let logged = [10_000, 10_001, 19_999, 20_000, 20_001].map(|now| health.lacks_connections(Instant(now)));
+        assert_eq!(logged, [true, false, false, true, false]);
+    }
+}

@@ -1,0 +1,198 @@
+//! Which instances a node watches, and how closely: all of the replicated state, no more and no less.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Age, Group, GroupId, Instant, NodeId};
+use cfgserver_state::State;
+
+use super::Phase;
+use crate::detection::{ProbeLevels, Probing};
+
+/// Time over which the starts of that many probes are spread, each.
+const START_EACH_MS: Age = 1;
+/// Longest time over which starts are spread.
+const START_MAX_MS: Age = 1_000;
+
+/// What the probes of a node fit.
+#[derive(Debug)]
+pub struct Roster {
+    node: NodeId,
+    probing: Probing,
+    state: Arc<State>,
+    leader: Option<NodeId>,
+    electorate: Vec<NodeId>,
+}
+
+/// What is to change about the probes. Carried out in the given order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RosterChange {
+    /// Named members have other addresses, by their former ones: [`GroupContext::hand_over`](super::GroupContext::hand_over).
+    Move(GroupId, Vec<(Address, Address)>),
+    /// End the probe of an instance that does not belong to its group any more.
+    Stop(GroupId, Address),
+    /// A group is new, or its probes go by something else from now on.
+    Follow(Arc<Group>, ProbeLevels),
+    /// Begin to watch an instance at that moment.
+    Start(GroupId, Address, Instant),
+    /// End all probes of a group that is gone.
+    Forget(GroupId),
+}
+
+impl Roster {
+    pub fn new(node: NodeId, probing: Probing) -> Self {
+        Self {
+            node,
+            probing,
+            state: Arc::default(),
+            leader: None,
+            electorate: Vec::new(),
+        }
+    }
+
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// What is to change so that the probes fit this state and this leader.
+    pub fn follow(&mut self, state: Arc<State>, leader: Option<NodeId>, now: Instant) -> Vec<RosterChange> {
+        let new = Self {
+            electorate: state.electorate().collect(),
+            state,
+            leader,
+            ..*self
+        };
+        let before = std::mem::replace(self, new);
+        let mut changes = Vec::new();
+        let mut starts = Vec::new();
+        let same_nodes = before.leader == self.leader && before.electorate == self.electorate;
+        for (id, group) in self.state.groups_changed_since(&before.state) {
+            match group {
+                Some(group) if same_nodes => self.follow_group(group, &before, &mut changes, &mut starts),
+                Some(_) => {}
+                None => changes.push(RosterChange::Forget(id)),
+            }
+        }
+        if !same_nodes {
+            // Which node watches what depends on them.
+            for group in self.state.groups() {
+                self.follow_group(group, &before, &mut changes, &mut starts);
+            }
+        }
+        let spread_ms = (starts.len() as Age * START_EACH_MS).min(START_MAX_MS);
+        changes.extend(starts.into_iter().map(|(group, address)| {
+            let at = now.plus(Phase::of(group, address).within(spread_ms));
+            RosterChange::Start(group, address, at)
+        }));
+        changes
+    }
+
+    fn follow_group(
+        &self,
+        group: &Arc<Group>,
+        before: &Self,
+        changes: &mut Vec<RosterChange>,
+        starts: &mut Vec<(GroupId, Address)>,
+    ) {
+        let known = before.state.group(group.id);
+        let levels = self.levels(group);
+        if known.is_some_and(|known| Arc::ptr_eq(known, group) && before.levels(known) == levels) {
+            return;
+        }
+        let moves = known
+            .into_iter()
+            .flat_map(|known| &known.hosts)
+            .filter_map(|(from, host)| {
+                let to = group.member_named(host, from.port)?;
+                (to != *from).then_some((*from, to))
+            });
+        let moves = Vec::from_iter(moves);
+        if !moves.is_empty() {
+            changes.push(RosterChange::Move(group.id, moves));
+        }
+        let watched = |address: &Address| known.is_some_and(|known| known.has_address(*address));
+        let gone = known.into_iter().flat_map(|known| known.addresses());
+        let gone = gone.filter(|address| !group.has_address(**address));
+        changes.extend(gone.map(|address| RosterChange::Stop(group.id, *address)));
+        changes.push(RosterChange::Follow(group.clone(), levels));
+        let new = group.addresses().filter(|address| !watched(address));
+        starts.extend(new.map(|address| (group.id, *address)));
+    }
+
+    fn levels(&self, group: &Group) -> ProbeLevels {
+        let about = (group.id, group.config.quorum);
+        ProbeLevels::of(self.probing, self.node, self.leader, &self.electorate, about)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_state::Command;
+
+    use super::*;
+    use crate::detection::ProbeLevel;
+    use crate::probing::testing::{after, name, with_group, with_member};
+
+    const NOW: Instant = Instant(5_000);
+
+    /// The changes in short: what is done, and to which port or group.
+    fn follow(roster: &mut Roster, state: &Arc<State>, leader: NodeId) -> Vec<String> {
+        let changes = roster.follow(state.clone(), Some(leader), NOW);
+        let shown = changes.into_iter().map(|change| match change {
+            RosterChange::Move(_, moves) => format!("move {}", moves.len()),
+            RosterChange::Stop(_, address) => format!("stop {}", address.port),
+            RosterChange::Follow(group, levels) => format!("follow {} {:?}", group.primary.port, levels.replicas),
+            RosterChange::Start(_, address, _) => format!("start {}", address.port),
+            RosterChange::Forget(group) => format!("forget {}", group.0),
+        });
+        shown.collect()
+    }
+
+    #[test]
+    fn each_member_has_one_probe_for_as_long_as_it_belongs_to_its_group() {
+        let mut roster = Roster::new(1, Probing::All);
+        let state = with_group(&State::default(), 1);
+        assert_eq!(follow(&mut roster, &state, 1), ["follow 1 Calm", "start 1"]);
+        assert!(follow(&mut roster, &state, 1).is_empty(), "nothing has changed");
+
+        let grown = with_member(&state, 1, 2);
+        assert_eq!(follow(&mut roster, &grown, 1), ["follow 1 Calm", "start 2"]);
+        assert_eq!(follow(&mut roster, &state, 1), ["stop 2", "follow 1 Calm"]);
+
+        let empty = after(&state, Command::Remove { name: name(1) });
+        let group = state.group_named("group1").unwrap().id;
+        assert_eq!(follow(&mut roster, &empty, 1), [format!("forget {}", group.0)]);
+    }
+
+    #[test]
+    fn another_leader_changes_the_levels_and_starts_nothing() {
+        let mut roster = Roster::new(1, Probing::All);
+        let state = with_group(&with_group(&State::default(), 1), 2);
+        follow(&mut roster, &state, 1);
+        assert_eq!(follow(&mut roster, &state, 2), ["follow 1 Distant", "follow 2 Distant"]);
+        assert!(
+            follow(&mut roster, &state, 3).is_empty(),
+            "neither of them is this node"
+        );
+        let changes = roster.follow(state, None, NOW);
+        let watched = |change: &RosterChange| matches!(change, RosterChange::Follow(_, levels) if levels.replicas == ProbeLevel::Calm);
+        assert_eq!(
+            (changes.len(), changes.iter().all(watched)),
+            (2, true),
+            "any node may lead next"
+        );
+    }
+
+    #[test]
+    fn the_starts_of_many_probes_are_spread() {
+        let state = (1..=100).fold(Arc::default(), |state: Arc<State>, port| with_group(&state, port));
+        let changes = Roster::new(1, Probing::All).follow(state, None, NOW);
+        let starts = changes.iter().filter_map(|change| match change {
+            RosterChange::Start(_, _, at) => Some(at.since(NOW)),
+            _ => None,
+        });
+        let mut tenths = [0; 10];
+        starts.for_each(|after_ms| tenths[after_ms as usize / 10] += 1);
+        assert!(tenths.iter().all(|count| (1..=30).contains(count)), "{tenths:?}");
+    }
+}

@@ -1,0 +1,268 @@
+//! What this node's look at an instance means to others: the sighting that is published, and own events.
+
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, Event, EventKind, Facts, Group, InstanceRef, Instant, LinkState, Role, Sighting, Verdict,
+};
+
+use crate::detection::{Cause, FailureDetector, Seen, WriteRefusals};
+
+/// How much a new sighting differs from the last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Only in its times.
+    Ages,
+    /// In the verdict, the role, other facts or the link: the leader has to plan the group again.
+    News,
+}
+
+#[derive(Debug)]
+pub(super) struct SightingBuilder {
+    sighting: Sighting,
+    /// Something of it was not published yet.
+    changed: bool,
+    /// What is news when it changes, as it was published last.
+    published: Option<News>,
+    /// The last error of PING or of the connection, and why the last INFO cannot be used; empty when all is well.
+    errors: (String, String),
+    write_refusals: WriteRefusals,
+}
+
+/// The parts of a sighting that are more than ages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct News {
+    verdict: Verdict,
+    locked: bool,
+    refused: bool,
+    has_save_points: Option<bool>,
+    link: LinkState,
+    /// Every INFO is news: offsets decide between candidates.
+    facts_at: Option<Instant>,
+}
+
+impl SightingBuilder {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            sighting: Sighting {
+                watched_since: now,
+                ok_reply_at: now,
+                reply_at: now,
+                role_since: now,
+                ..Sighting::default()
+            },
+            changed: true,
+            published: None,
+            errors: Default::default(),
+            write_refusals: WriteRefusals::default(),
+        }
+    }
+
+    /// Continues the history of a member that has `moved` to this address, unless that was `known` before.
+    pub(super) fn inherit(&mut self, moved: Option<&Arc<Sighting>>, known: Option<&Arc<Sighting>>) {
+        if let Some(former) = moved.filter(|moved| !known.is_some_and(|known| Arc::ptr_eq(known, moved))) {
+            (self.sighting.written, self.sighting.in_sync_at) = (former.written.clone(), former.in_sync_at);
+            if self.sighting.link == LinkState::Disconnected {
+                // That INFO is of the member which had the address before.
+                (self.sighting.facts, self.sighting.facts_at, self.sighting.info) = (None, None, None);
+            }
+            self.changed = true;
+        }
+    }
+
+    /// Something was answered.
+    pub(super) fn replied(&mut self, now: Instant) {
+        self.changed |= put(&mut self.sighting.reply_at, now) | put(&mut self.sighting.refused, false);
+    }
+
+    /// Records whether a connection that failed was refused.
+    pub(super) fn refused(&mut self, refused: bool) {
+        self.changed |= put(&mut self.sighting.refused, refused);
+    }
+
+    pub(super) fn save_points(&mut self, has_save_points: Option<bool>) {
+        self.changed |= put(&mut self.sighting.has_save_points, has_save_points);
+    }
+
+    pub(super) fn is_ephemeral(&self) -> bool {
+        self.sighting.is_ephemeral() == Some(true)
+    }
+
+    /// The last error of PING or of the connection; empty when all is well again.
+    pub(super) fn error(&mut self, text: &str) {
+        if self.errors.0 != text {
+            text.clone_into(&mut self.errors.0);
+            self.show_error();
+        }
+    }
+
+    /// Notes why INFO cannot be used. The error stays until an INFO can be used, also while PING is answered. Returns
+    /// whether the error is new.
+    pub(super) fn info_error(&mut self, text: &str) -> bool {
+        let is_news = self.errors.1 != text;
+        if is_news {
+            text.clone_into(&mut self.errors.1);
+            self.show_error();
+        }
+        is_news
+    }
+
+    /// The last INFO could not be used.
+    pub(super) fn lacks_info(&self) -> bool {
+        !self.errors.1.is_empty()
+    }
+
+    fn show_error(&mut self) {
+        let (error, info_error) = &self.errors;
+        let shown = if error.is_empty() { info_error } else { error };
+        if self.sighting.last_error() != shown {
+            self.sighting.error = Some(shown.as_str().into()).filter(|_| !shown.is_empty());
+            self.changed = true;
+        }
+    }
+
+    /// The error that is shown; empty when all is well.
+    pub(super) fn last_error(&self) -> &str {
+        self.sighting.last_error()
+    }
+
+    /// Notes an error that explains less than a known one.
+    pub(super) fn error_if_none(&mut self, text: &str) {
+        if self.errors.0.is_empty() {
+            self.error(text);
+        }
+    }
+
+    pub(super) fn script_killed(&mut self) {
+        self.changed |= put(&mut self.sighting.script_killed, true);
+    }
+
+    /// Whether SCRIPT KILL was sent since the instance is down.
+    pub(super) fn has_script_killed(&self) -> bool {
+        self.sighting.script_killed
+    }
+
+    /// An INFO came. `text`: as the instance wrote it.
+    pub(super) fn informed(&mut self, facts: Arc<Facts>, text: &[u8], now: Instant) {
+        self.info_error("");
+        if facts.role == Role::Replica {
+            self.write_refusals.forget();
+            self.sighting.refuses_writes.clear();
+        } else if !text.is_empty() {
+            self.sighting.refuses_writes = self.write_refusals.informed(text, now);
+        }
+        if self.sighting.written.lacks(&facts, now) {
+            Arc::make_mut(&mut self.sighting.written).note(&facts, now);
+        }
+        let kept = &text[..text.len().min(Sighting::INFO_BYTES_MAX)];
+        self.sighting.info = Some(kept.into());
+        self.sighting.facts = Some(facts);
+        self.sighting.facts_at = Some(now);
+        self.changed = true;
+    }
+
+    pub(super) fn facts(&self) -> Option<&Facts> {
+        self.sighting.facts.as_deref()
+    }
+
+    /// Whether it is a master that refuses writes.
+    pub(super) fn refuses_writes(&self) -> bool {
+        !self.sighting.refuses_writes.is_empty()
+    }
+
+    pub(super) fn linked(&mut self, link: LinkState, pending: u32, ping_sent_at: Option<Instant>) {
+        let sighting = &mut self.sighting;
+        self.changed |= put(&mut sighting.link, link)
+            | put(&mut sighting.pending, pending)
+            | put(&mut sighting.ping_sent_at, ping_sent_at);
+    }
+
+    pub(super) fn judged(&mut self, detector: &FailureDetector, now: Instant) {
+        let sighting = &mut self.sighting;
+        let script_killed = sighting.script_killed && detector.verdict().is_down();
+        let ok_reply_at = detector.ok_at().unwrap_or(sighting.watched_since);
+        if sighting.facts.as_ref().is_some_and(|facts| facts.is_receiving()) {
+            sighting.in_sync_at = Some(ok_reply_at);
+        }
+        self.changed |= put(&mut sighting.verdict, detector.verdict())
+            | put(&mut sighting.rebooting, detector.is_rebooting())
+            | put(&mut sighting.script_killed, script_killed)
+            | put(&mut sighting.locked, detector.cause(now) == Some(Cause::Locked))
+            | put(&mut sighting.ok_reply_at, ok_reply_at)
+            | put(&mut sighting.role_since, detector.role_since());
+    }
+
+    fn news(&self) -> News {
+        News {
+            verdict: self.sighting.verdict,
+            locked: self.sighting.locked,
+            refused: self.sighting.refused,
+            has_save_points: self.sighting.has_save_points,
+            link: self.sighting.link,
+            facts_at: self.sighting.facts_at,
+        }
+    }
+
+    /// The verdict, or a fact that concerns other instances, was not published yet.
+    pub(super) fn has_new_verdict(&self) -> bool {
+        let published = self.published.unwrap_or_default();
+        (published.verdict, published.locked) != (self.sighting.verdict, self.sighting.locked)
+    }
+
+    /// The sighting, when something of it was not published yet.
+    pub(super) fn unpublished(&mut self) -> Option<(Sighting, Change)> {
+        if !std::mem::take(&mut self.changed) {
+            return None;
+        }
+        let news = Some(self.news());
+        let is_news = std::mem::replace(&mut self.published, news) != news;
+        let change = if is_news { Change::News } else { Change::Ages };
+        Some((self.sighting.clone(), change))
+    }
+}
+
+/// Puts a value into a field. Returns whether it is another one.
+fn put<T: PartialEq>(field: &mut T, value: T) -> bool {
+    let changed = *field != value;
+    *field = value;
+    changed
+}
+
+/// The instance as events name it.
+fn instance_ref(group: &Group, address: Address) -> InstanceRef {
+    if address == group.primary {
+        return InstanceRef::Primary {
+            group: group.name.clone(),
+            address,
+        };
+    }
+    InstanceRef::Replica {
+        group: group.name.clone(),
+        address,
+        primary: group.primary,
+    }
+}
+
+/// `+sdown` and `-sdown`. Becoming known is no event.
+pub(super) fn verdict_event(group: &Group, address: Address, before: Verdict, after: Verdict) -> Option<Event> {
+    let instance = instance_ref(group, address);
+    let kind = match (before.is_down(), after.is_down()) {
+        (false, true) => EventKind::Down(instance),
+        (true, false) => EventKind::NotDown(instance),
+        _ => return None,
+    };
+    Some(Event::seen_here(Some(group.id), kind))
+}
+
+/// `+reboot`, `+role-change` and `-role-change`.
+pub(super) fn seen_events(group: &Group, address: Address, seen: Seen) -> impl Iterator<Item = Event> {
+    let reboot = seen.rebooted.then(|| EventKind::Reboot(instance_ref(group, address)));
+    let role = seen.new_role.map(|role| EventKind::RoleChange {
+        instance: instance_ref(group, address),
+        to_primary: role == Role::Primary,
+        agrees: (role == Role::Primary) == (address == group.primary),
+    });
+    let id = Some(group.id);
+    let kinds = [reboot, role].into_iter().flatten();
+    kinds.map(move |kind| Event::seen_here(id, kind))
+}

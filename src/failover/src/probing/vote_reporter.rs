@@ -1,0 +1,187 @@
+//! When a node reports its votes to the leader, and what it votes.
+//!
+//! Reports go one after another: the whole set to each new leader and after anything that went wrong, changes at once, and
+//! a refresh when nothing has changed for a while.
+
+use std::borrow::Borrow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Address, Age, Group, GroupId, Instant, NodeId, Sighting, Times};
+use cfgserver_state::State;
+
+use crate::detection::{Tally, Vote, VoteAck, VoteReport, Voter};
+use crate::planner::{self, Scene};
+
+/// Longest time without a report: several fit into the time after which votes expire.
+const REFRESH_MS: Age = 100;
+/// Longest wait for the answer to a report.
+pub const REPORT_LIMIT_MS: Age = 1_000;
+
+/// Reports the votes of one node.
+#[derive(Debug)]
+pub struct VoteReporter {
+    votes: Voter,
+    /// Groups that look for a candidate: what this node knows of their replicas changes with every INFO.
+    seekers: BTreeSet<GroupId>,
+    /// A leader is known.
+    led: bool,
+    awaits_answer: bool,
+    /// When the next report goes out although nothing has changed.
+    due: Instant,
+}
+
+impl VoteReporter {
+    /// No vote, and no leader yet. `sequence`: above everything that an earlier process of this node has sent.
+    pub fn new(sequence: u64) -> Self {
+        Self {
+            votes: Voter::new(sequence),
+            seekers: BTreeSet::new(),
+            led: false,
+            awaits_answer: false,
+            due: Instant::default(),
+        }
+    }
+
+    /// Another leader is known, or another term, or none (`led` is false). An answer to the former one is not awaited
+    /// any more.
+    pub fn leadership_changed(&mut self, led: bool, now: Instant) {
+        self.votes.leadership_changed();
+        self.led = led;
+        self.awaits_answer = false;
+        self.due = now;
+    }
+
+    /// Whether a vote that changes now is reported at once. Otherwise it goes with the next report.
+    pub fn reports_changes(&self) -> bool {
+        self.led && !self.awaits_answer && !self.votes.is_whole()
+    }
+
+    /// When to report although nothing has changed. `None` without a leader, or while an answer is awaited.
+    pub fn due(&self) -> Option<Instant> {
+        (self.led && !self.awaits_answer).then_some(self.due)
+    }
+
+    /// The next report. `changed`: the groups of which this node may think something else than before; `sightings`: what it
+    /// sees of a group.
+    pub fn report<S: Borrow<BTreeMap<Address, Sighting>>>(
+        &mut self,
+        changed: BTreeSet<GroupId>,
+        state: &State,
+        sightings: impl Fn(GroupId) -> S,
+        (times, now): (Times, Instant),
+    ) -> VoteReport {
+        let again = std::mem::take(&mut self.seekers);
+        for id in changed.union(&again).copied() {
+            let vote = state.group(id).map(|group| {
+                let sightings = sightings(id);
+                let mut vote = Vote::cast(group, sightings.borrow().iter());
+                if planner::lacks_candidate(group) {
+                    self.seekers.insert(id);
+                    vote.fit = Some(fit_replicas(group, state, sightings.borrow(), (times, now)));
+                }
+                vote
+            });
+            self.votes.think(id, vote);
+        }
+        self.awaits_answer = true;
+        self.due = now.plus(REFRESH_MS);
+        self.votes.report()
+    }
+
+    /// The report was answered, or not within [`REPORT_LIMIT_MS`] (`None`).
+    pub fn answered(&mut self, ack: Option<&VoteAck>, now: Instant) {
+        self.awaits_answer = false;
+        if self.votes.answered(ack) {
+            self.due = now;
+        }
+    }
+}
+
+fn fit_replicas(
+    group: &Group,
+    state: &State,
+    sightings: &BTreeMap<Address, Sighting>,
+    (times, now): (Times, Instant),
+) -> BTreeSet<Address> {
+    let scene = Scene {
+        group,
+        sightings,
+        tally: &Tally::default(),
+        elsewhere: state,
+        node: NodeId::default(),
+        times,
+    };
+    planner::fit_replicas(&scene, now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Instant = Instant(10_000);
+
+    fn report(reporter: &mut VoteReporter, changed: &[GroupId], now: Instant) -> VoteReport {
+        let nothing = |_| BTreeMap::<Address, Sighting>::new();
+        let changed = changed.iter().copied().collect();
+        reporter.report(changed, &State::default(), nothing, (Times::default(), now))
+    }
+
+    #[test]
+    fn without_a_leader_nothing_is_reported() {
+        let mut reporter = VoteReporter::new(7);
+        assert_eq!((reporter.due(), reporter.reports_changes()), (None, false));
+        reporter.leadership_changed(true, NOW);
+        assert_eq!(reporter.due(), Some(NOW));
+        reporter.leadership_changed(false, NOW);
+        assert_eq!(reporter.due(), None);
+    }
+
+    #[test]
+    fn reports_follow_each_other_and_are_refreshed() {
+        let mut reporter = VoteReporter::new(7);
+        reporter.leadership_changed(true, NOW);
+        assert!(report(&mut reporter, &[], NOW).whole);
+        assert_eq!(
+            (reporter.due(), reporter.reports_changes()),
+            (None, false),
+            "one at a time"
+        );
+        reporter.answered(Some(&VoteAck::Taken), NOW.plus(20));
+        assert_eq!(
+            reporter.due(),
+            Some(NOW.plus(REFRESH_MS)),
+            "counted from the report before"
+        );
+        assert!(reporter.reports_changes());
+        assert!(!report(&mut reporter, &[], NOW.plus(30)).whole);
+    }
+
+    #[test]
+    fn a_leader_that_wants_everything_gets_it_at_once_and_a_lost_report_is_not_hastened() {
+        let mut reporter = VoteReporter::new(7);
+        reporter.leadership_changed(true, NOW);
+        report(&mut reporter, &[], NOW);
+        reporter.answered(Some(&VoteAck::Taken), NOW);
+        report(&mut reporter, &[], NOW.plus(100));
+        reporter.answered(Some(&VoteAck::WantWhole), NOW.plus(110));
+        assert_eq!(reporter.due(), Some(NOW.plus(110)));
+        assert!(report(&mut reporter, &[], NOW.plus(110)).whole);
+        reporter.answered(None, NOW.plus(120));
+        assert_eq!(
+            (reporter.due(), reporter.reports_changes()),
+            (Some(NOW.plus(210)), false)
+        );
+    }
+
+    #[test]
+    fn a_new_leader_gets_everything_at_once_although_an_answer_is_awaited() {
+        let mut reporter = VoteReporter::new(7);
+        reporter.leadership_changed(true, NOW);
+        report(&mut reporter, &[], NOW);
+        reporter.answered(Some(&VoteAck::Taken), NOW);
+        report(&mut reporter, &[], NOW.plus(100));
+        reporter.leadership_changed(true, NOW.plus(101));
+        assert_eq!(reporter.due(), Some(NOW.plus(101)));
+        assert!(report(&mut reporter, &[], NOW.plus(101)).whole);
+    }
+}

@@ -1,0 +1,105 @@
+//! Clocks: the only place that reads time.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use cfgserver_model::{Age, Instant, Times, Timestamp};
+use tracing::warn;
+
+/// A warning is logged when the cluster's time is further ahead of this machine's clock than this.
+const AHEAD_MS: Age = 60_000;
+
+/// The clocks of a node: monotonic time since its start, the wall clock, and the cluster's time. Cheap to copy. Create
+/// it only once per process, because what the copies share is never freed.
+#[derive(Clone, Copy, Debug)]
+pub struct Clock {
+    base: tokio::time::Instant,
+    /// The cluster's time is at least this far ahead of the monotonic clock.
+    lead_ms: &'static AtomicU64,
+}
+
+impl Clock {
+    /// A clock that starts now. Its instants begin at one hour, so that ages before the start can be expressed.
+    #[expect(clippy::disallowed_methods, reason = "this is the one place")]
+    pub fn start() -> Self {
+        Self {
+            base: tokio::time::Instant::now(),
+            lead_ms: Box::leak(Box::default()),
+        }
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "this is the one place")]
+    pub fn now(&self) -> Instant {
+        let elapsed = tokio::time::Instant::now().saturating_duration_since(self.base);
+        Instant(Self::HEAD_START_MS + elapsed.as_millis() as u64)
+    }
+
+    pub fn wall(&self) -> Timestamp {
+        Timestamp(wall_ms())
+    }
+
+    /// The cluster's time: the wall clock, or a later time if a log entry was ahead of the wall clock. It never goes
+    /// back.
+    pub fn time(&self) -> Timestamp {
+        let at_least = self.now().0.saturating_add(self.lead_ms.load(Ordering::Relaxed));
+        Timestamp(at_least.max(wall_ms()))
+    }
+
+    /// The wall clock of this machine and the cluster's time.
+    pub fn times(&self) -> Times {
+        Times {
+            wall: self.wall(),
+            log: self.time(),
+        }
+    }
+
+    /// Advances the cluster's time to that of a log entry. The entry can be from a node whose clock was wrong.
+    pub fn reached(&self, time: Timestamp) {
+        let ahead_ms = time.0.saturating_sub(self.time().0);
+        let lead_ms = time.0.saturating_sub(self.now().0);
+        if ahead_ms > 0 && self.lead_ms.fetch_max(lead_ms, Ordering::Relaxed) < lead_ms && ahead_ms > AHEAD_MS {
+            warn!(
+                target: "cfgserver::clock", ahead_ms,
+                "cluster time is ahead of this machine's clock: the clock of a node is or was wrong"
+            );
+        }
+    }
+
+    /// Sleeps until `instant`; returns at once when it has passed.
+    pub async fn sleep_until(&self, instant: Instant) {
+        let offset = Duration::from_millis(instant.0.saturating_sub(Self::HEAD_START_MS));
+        tokio::time::sleep_until(self.base + offset).await;
+    }
+
+    const HEAD_START_MS: u64 = 3_600_000;
+}
+
+#[cfg(not(feature = "sim"))]
+#[expect(clippy::disallowed_methods, reason = "this is the one place")]
+pub(super) fn wall_ms() -> u64 {
+    let now = std::time::SystemTime::now();
+    let since = now.duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    since.as_millis() as u64
+}
+
+#[cfg(feature = "sim")]
+pub(super) fn wall_ms() -> u64 {
+    crate::testing::host::Host::current().map_or(crate::testing::host::EPOCH_MS, |host| host.wall_ms())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn cluster_time_never_goes_back_after_a_wrong_clock() {
+        let clock = Clock::start();
+        let wrong = Timestamp(clock.wall().0 + 1_000_000_000);
+        clock.reached(wrong);
+        clock.reached(Timestamp(5));
+        assert!(clock.time() >= wrong);
+        clock.sleep_until(clock.now().plus(20)).await;
+        assert!(clock.time() >= Timestamp(wrong.0 + 20));
+        assert!(clock.wall() < wrong, "the wall clock is not changed");
+    }
+}

@@ -1,0 +1,28 @@
+//! Sockets: the only place that opens them. They are the kernel's, or in a simulation those of a simulated network.
+//!
+//! ```text
+//! Listener -> Stream <- connect      what the rest of the program uses
+//!              |  |
+//!              | session             TLS, if there is any: it encrypts what the socket carries
+//!              |  |
+//!             socket                 TCP: `real`, or `testing::network` in a simulation
+//! ```
+
+mod listener;
+mod ready;
+#[cfg(not(feature = "sim"))]
+mod real;
+mod session;
+mod stream;
+
+pub use listener::{Bound, Listener, bind, listen};
+pub use ready::is_local_shortage;
+#[cfg(not(feature = "sim"))]
+use real as socket;
+#[cfg(feature = "sim")]
+pub use socket::{forget, orphan};
+pub use socket::{resolve, source_address};
+pub use stream::{DetachedStream, Stream, TlsPolicy, Unmet, connect, connect_by};
+
+#[cfg(feature = "sim")]
+use crate::testing::network as socket;

@@ -1,0 +1,339 @@
+//! A connection, plain or by TLS.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use cfgserver_model::Address;
+use rustls::{ServerConfig, ServerConnection};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::ready::is_temporary;
+use super::session::Session;
+use super::socket::{self, TcpStream};
+use crate::tls::{TlsCheck, TlsClient, TlsFault};
+
+/// The first byte of every TLS connection. No request begins with it.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// Largest number of bytes for one read: the memory is cleared before each read.
+const READ_BYTES_MAX: usize = 64 << 10;
+
+/// A connection. Only one task may wait for it at a time; that task may read and write at the same time.
+#[derive(Debug)]
+pub struct Stream {
+    socket: TcpStream,
+    security: Security,
+}
+
+/// A connection that was detached from its runtime, to be attached to another one.
+#[derive(Debug)]
+pub struct DetachedStream {
+    socket: socket::DetachedStream,
+    security: Security,
+}
+
+/// What carries the bytes.
+#[derive(Debug)]
+struct Security {
+    /// The TLS session, or none for a plain connection. Empty until the first byte of the client decides.
+    session: OnceLock<Option<Box<Session>>>,
+    offer: Option<TlsOffer>,
+}
+
+/// TLS for a connection that was accepted.
+#[derive(Clone, Debug)]
+pub(super) struct TlsOffer {
+    pub(super) config: Arc<ServerConfig>,
+    pub(super) policy: TlsPolicy,
+    pub(super) check: TlsCheck,
+    pub(super) demands_certificate: bool,
+}
+
+/// What a listener with a certificate demands of its clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsPolicy {
+    Accepted,
+    Required,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unmet {
+    Tls,
+    Certificate,
+}
+
+/// Connects to `host:port` within `limit`, and sets the socket options.
+pub async fn connect(host_port: &str, limit: Duration) -> io::Result<Stream> {
+    let socket = socket::connect(host_port, limit).await?;
+    Ok(Stream::new(socket, Security::plain()))
+}
+
+/// Like [`connect`], by TLS if `tls` is given. The handshake is part of the limit.
+pub async fn connect_by(tls: Option<&TlsClient>, host_port: &str, limit: Duration) -> io::Result<Stream> {
+    if host_port.parse().is_ok_and(Address::is_placeholder) {
+        // Another instance has taken the address of the member, so its process is gone, as behind a closed port.
+        return Err(io::ErrorKind::ConnectionRefused.into());
+    }
+    let Some(tls) = tls else {
+        return connect(host_port, limit).await;
+    };
+    // Before the socket: a missing file is found without a connection.
+    let session = Box::new(Session::new(tls.session(host_port)?));
+    let connecting = async {
+        let socket = socket::connect(host_port, limit).await?;
+        poll_fn(|context| session.poll_handshake(&socket, context)).await?;
+        io::Result::Ok(socket)
+    };
+    let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS handshake timed out");
+    let socket = tokio::time::timeout(limit, connecting).await.map_err(timed_out)??;
+    Ok(Stream::new(socket, Security::by(session)))
+}
+
+impl Security {
+    fn plain() -> Self {
+        Self {
+            session: OnceLock::from(None),
+            offer: None,
+        }
+    }
+
+    fn by(session: Box<Session>) -> Self {
+        Self {
+            session: OnceLock::from(Some(session)),
+            offer: None,
+        }
+    }
+}
+
+impl Stream {
+    fn new(socket: TcpStream, security: Security) -> Self {
+        Self { socket, security }
+    }
+
+    pub(super) fn accepted(socket: TcpStream, offer: Option<TlsOffer>) -> Self {
+        let security = match offer {
+            None => Security::plain(),
+            offer => Security {
+                session: OnceLock::new(),
+                offer,
+            },
+        };
+        Self::new(socket, security)
+    }
+
+    fn session(&self) -> Option<&Session> {
+        self.security.session.get()?.as_deref()
+    }
+
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.local_addr()
+    }
+
+    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.peer_addr()
+    }
+
+    /// Sets the socket options of an accepted connection.
+    pub fn prepare(&self) -> io::Result<()> {
+        socket::prepare(&self.socket)
+    }
+
+    /// Whether the client still has to do its part of a TLS handshake.
+    pub fn awaits_handshake(&self) -> bool {
+        match (self.security.session.get(), &self.security.offer) {
+            (Some(session), _) => session.as_ref().is_some_and(|session| session.is_handshaking()),
+            (None, offer) => offer.as_ref().is_some_and(|offer| offer.policy == TlsPolicy::Required),
+        }
+    }
+
+    /// Whether the other side speaks TLS. Known once something was read.
+    pub fn is_encrypted(&self) -> bool {
+        self.session().is_some()
+    }
+
+    /// What the client lacks for requests that need everything which the listener demands. Known once a request was read;
+    /// only a listener that [checks each request](super::Listener::checking_each_request) lets it come so far.
+    pub fn unmet(&self) -> Option<Unmet> {
+        let offer = self.security.offer.as_ref()?;
+        match self.security.session.get()? {
+            None => (offer.policy == TlsPolicy::Required).then_some(Unmet::Tls),
+            Some(session) => {
+                let lacks_certificate = offer.demands_certificate && !session.has_certificate();
+                lacks_certificate.then_some(Unmet::Certificate)
+            }
+        }
+    }
+
+    /// Whether bytes that were written are still here. Whoever waits for this connection sends them.
+    pub fn has_unsent(&self) -> bool {
+        self.session().is_some_and(Session::has_unsent)
+    }
+
+    /// Ready when bytes, the end of the stream or an error may be read.
+    pub fn poll_readable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.session() {
+            None => socket::poll_readable(&self.socket, context),
+            Some(session) => session.poll_readable(&self.socket, context),
+        }
+    }
+
+    /// Resolves when bytes, the end of the stream or an error may be read.
+    pub async fn readable(&self) -> io::Result<()> {
+        poll_fn(|context| self.poll_readable(context)).await
+    }
+
+    fn poll_writable(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.session() {
+            None => socket::poll_writable(&self.socket, context),
+            Some(session) => session.poll_writable(&self.socket, context),
+        }
+    }
+
+    pub async fn writable(&self) -> io::Result<()> {
+        poll_fn(|context| self.poll_writable(context)).await
+    }
+
+    /// Reads what has arrived, without waiting.
+    pub fn try_read(&self, chunk: &mut [u8]) -> io::Result<usize> {
+        match self.security.session.get() {
+            Some(None) => socket::read_arrived(&self.socket, chunk),
+            Some(Some(session)) => session.read(&self.socket, chunk),
+            None => self.read_first(chunk),
+        }
+    }
+
+    /// Reads the first bytes of an accepted connection, which decide whether it is one by TLS.
+    fn read_first(&self, chunk: &mut [u8]) -> io::Result<usize> {
+        let count = socket::read_arrived(&self.socket, chunk)?;
+        let Some(offer) = &self.security.offer else {
+            return Ok(count);
+        };
+        match (chunk[..count].first(), offer.policy, offer.check) {
+            (None, ..) => Ok(0),
+            (Some(&TLS_HANDSHAKE), ..) => {
+                let connection = ServerConnection::new(offer.config.clone()).map_err(TlsFault::from)?;
+                let session = Session::new(connection);
+                session.take(&self.socket, &chunk[..count])?;
+                _ = self.security.session.set(Some(Box::new(session)));
+                self.try_read(chunk)
+            }
+            (_, TlsPolicy::Accepted, _) | (_, _, TlsCheck::EachRequest) => {
+                _ = self.security.session.set(None);
+                Ok(count)
+            }
+            (_, TlsPolicy::Required, TlsCheck::Handshake) => Err(TlsFault::not_tls().into()),
+        }
+    }
+
+    /// Writes as much as the connection accepts without waiting.
+    pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        match self.session() {
+            None if self.awaits_handshake() => Err(io::ErrorKind::NotConnected.into()),
+            None => self.socket.try_write(bytes),
+            Some(session) => session.write(&self.socket, bytes),
+        }
+    }
+
+    /// Closes the sending side. Reading is still possible, and necessary while [`Stream::has_unsent`].
+    pub fn finish(&self) -> io::Result<()> {
+        match self.session() {
+            None => socket::finish(&self.socket),
+            Some(session) => session.finish(&self.socket),
+        }
+    }
+
+    /// Lets the connection be reset when it is dropped, instead of closed in order.
+    pub fn reset(&self) -> io::Result<()> {
+        socket::reset(&self.socket)
+    }
+
+    /// Ends the connection when bytes that were sent have not been received for so long.
+    pub fn limit_unreceived(&self, limit: Duration) -> io::Result<()> {
+        socket::limit_unreceived(&self.socket, limit)
+    }
+
+    /// Both directions, for use at the same time.
+    pub fn split(&mut self) -> (&Self, &Self) {
+        (self, self)
+    }
+
+    /// Detaches the connection from its runtime.
+    pub fn detach(self) -> io::Result<DetachedStream> {
+        Ok(DetachedStream {
+            socket: socket::detach(self.socket)?,
+            security: self.security,
+        })
+    }
+}
+
+impl DetachedStream {
+    /// Attaches the connection to the current runtime.
+    pub fn attach(self) -> io::Result<Stream> {
+        Ok(Stream::new(socket::attach(self.socket)?, self.security))
+    }
+}
+
+impl AsyncRead for &Stream {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let room = buffer.remaining().min(READ_BYTES_MAX);
+        loop {
+            ready!(self.poll_readable(context))?;
+            match self.try_read(buffer.initialize_unfilled_to(room)) {
+                Err(error) if is_temporary(&error) => {}
+                read => {
+                    buffer.advance(read?);
+                    return Poll::Ready(Ok(()));
+                }
+            }
+        }
+    }
+}
+
+impl AsyncWrite for &Stream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            ready!(self.poll_writable(context))?;
+            match self.try_write(bytes) {
+                Err(error) if is_temporary(&error) => {}
+                written => return Poll::Ready(written),
+            }
+        }
+    }
+
+    /// Resolves when the socket has accepted everything that was written.
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.session() {
+            None => Poll::Ready(Ok(())),
+            Some(session) => session.poll_sent(&self.socket, context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.finish()?;
+        self.poll_flush(context)
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut &*self).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut &*self).poll_write(context, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut &*self).poll_flush(context)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut &*self).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,96 @@
+//! A thread with its own runtime.
+
+use std::sync::Mutex;
+use std::time::Duration;
+use std::{io, thread};
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::lock;
+use crate::tasks::Tasks;
+
+/// Most threads that work at the same time, the caller's included.
+const WORKERS_MAX: usize = 4;
+
+/// A current-thread runtime on a named thread. Both end when it is dropped.
+pub struct Runtime {
+    handle: Handle,
+    stop: CancellationToken,
+}
+
+impl Runtime {
+    pub fn start(name: &str) -> io::Result<Self> {
+        Self::build(name, &mut Builder::new_current_thread())
+    }
+
+    /// Starts a thread that batches its wake-ups: whenever it has nothing to do, it sleeps for `pause` before it waits
+    /// for events. Everything that happens meanwhile costs one wake-up together, and is delayed by at most `pause`.
+    pub fn start_batching(name: &str, pause: Duration) -> io::Result<Self> {
+        let mut builder = Builder::new_current_thread();
+        builder.on_thread_park(move || thread::sleep(pause));
+        Self::build(name, &mut builder)
+    }
+
+    fn build(name: &str, builder: &mut Builder) -> io::Result<Self> {
+        let runtime = builder.enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
+        let body = move || {
+            runtime.block_on(stopped.cancelled());
+            runtime.shutdown_background();
+        };
+        thread::Builder::new().name(name.to_owned()).spawn(body)?;
+        Ok(Self { handle, stop })
+    }
+
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Runs `task` on this thread and waits for its result; `None` when the runtime ends first.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        tasks: &Tasks,
+        name: &'static str,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let (done, result) = oneshot::channel();
+        tasks.spawn_on(name, &self.handle, async move { _ = done.send(task.await) });
+        result.await.ok()
+    }
+}
+
+impl Drop for Runtime {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// Does work on this thread and on others, at most one for each processor, and returns when all is done.
+pub fn run_all(works: Vec<Box<dyn FnOnce() + Send + '_>>) {
+    let threads = works.len().min(WORKERS_MAX);
+    let works = Mutex::new(works.into_iter());
+    let work_on = || {
+        while let Some(work) = next(&works) {
+            work();
+        }
+    };
+    thread::scope(|scope| {
+        let processors = thread::available_parallelism().map_or(1, usize::from);
+        for _ in 1..threads.min(processors) {
+            // Without them, this thread does everything.
+            _ = thread::Builder::new()
+                .name("cfgserver-work".to_owned())
+                .spawn_scoped(scope, work_on);
+        }
+        work_on();
+    });
+}
+
+/// Takes the next work. The lock ends before that begins.
+fn next<T>(works: &Mutex<std::vec::IntoIter<T>>) -> Option<T> {
+    lock(works).next()
+}

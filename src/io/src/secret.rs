@@ -1,0 +1,177 @@
+//! Reads secrets from files: the cluster secret, and passwords.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fmt, fs, io};
+
+use cfgserver_model::text;
+
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error("cannot read {}: {error}", path.display())]
+    Unreadable { path: PathBuf, error: io::Error },
+    /// The file is readable, but holds no usable secret.
+    #[error("{option} {}: {fault}", path.display())]
+    Refused {
+        /// The option that names the file.
+        option: &'static str,
+        path: PathBuf,
+        fault: String,
+    },
+}
+
+const TOO_LONG: &str = "is longer than 4096 bytes";
+
+/// The content of a secret file. `Debug` does not show it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret {
+    bytes: Arc<[u8]>,
+    as_saved: Arc<[u8]>,
+}
+
+impl Secret {
+    /// A longer file is probably the wrong one.
+    pub const BYTES_MAX: u64 = 4_096;
+    const OTHERS: u32 = 0o007;
+
+    /// Reads the secret file that `option` names. Surrounding white space, byte order marks and the kind of line ends
+    /// are ignored: otherwise the same secret would differ between nodes on which different editors saved it.
+    pub fn read(path: &Path, option: &'static str) -> Result<Self, SecretError> {
+        let unreadable = |error| SecretError::Unreadable {
+            path: path.to_owned(),
+            error,
+        };
+        let refuse = |fault: &str| SecretError::Refused {
+            option,
+            path: path.to_owned(),
+            fault: fault.to_owned(),
+        };
+        let facts = fs::metadata(path).map_err(unreadable)?;
+        if !facts.is_file() {
+            return Err(refuse("is not a file"));
+        }
+        if facts.permissions().mode() & Self::OTHERS != 0 {
+            return Err(refuse(
+                "every user of this machine has access to it, remove that (chmod o-rwx)",
+            ));
+        }
+        if facts.len() > Self::BYTES_MAX {
+            return Err(refuse(TOO_LONG));
+        }
+        Self::parse(&fs::read(path).map_err(unreadable)?).map_err(refuse)
+    }
+
+    /// The secret in the content of a file. The error says what is wrong with it.
+    pub fn parse(content: &[u8]) -> Result<Self, &'static str> {
+        if content.len() as u64 > Self::BYTES_MAX {
+            return Err(TOO_LONG);
+        }
+        let secret = as_text(content);
+        if secret.is_empty() {
+            return Err("is empty");
+        }
+        Ok(Self {
+            bytes: secret.into(),
+            as_saved: content.trim_ascii().into(),
+        })
+    }
+
+    /// A secret that is not from a file.
+    pub fn new(bytes: &[u8]) -> Self {
+        Self {
+            bytes: bytes.into(),
+            as_saved: bytes.into(),
+        }
+    }
+
+    /// The secret, the same on every node.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The bytes of the file without surrounding white space: earlier versions of this program use these as the secret.
+    pub fn as_saved(&self) -> &[u8] {
+        &self.as_saved
+    }
+}
+
+/// The secret in a file: text in one form, whichever editor has saved it, and random bytes unchanged.
+fn as_text(content: &[u8]) -> Vec<u8> {
+    let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+    let marked = marks.iter().any(|mark| content.starts_with(mark));
+    let decoded = text::decode(content);
+    let text = std::str::from_utf8(&decoded).ok();
+    let plain = |text: &&str| !text.contains(|letter: char| letter.is_control() && !letter.is_whitespace());
+    match text.filter(plain).filter(|text| marked || text.is_ascii()) {
+        Some(text) => text.replace("\r\n", "\n").trim_ascii().as_bytes().to_vec(),
+        None => content.trim_ascii().to_vec(),
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(******)")
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    fn file(content: &[u8], mode: u32) -> tempfile::TempPath {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), content).unwrap();
+        fs::set_permissions(file.path(), fs::Permissions::from_mode(mode)).unwrap();
+        file.into_temp_path()
+    }
+
+    #[test]
+    fn surrounding_white_space_is_not_part_of_the_secret() {
+        let path = file(b"  open sesame\n", 0o600);
+        assert_eq!(Secret::read(&path, "some-file").unwrap().bytes(), b"open sesame");
+    }
+
+    #[test]
+    fn a_secret_is_the_same_from_every_editor() {
+        let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+        for content in [
+            b"open\nsesame".to_vec(),
+            b"open\r\nsesame\r\n".to_vec(),
+            b"\xef\xbb\xbfopen\r\nsesame".to_vec(),
+            utf16("\u{feff}open\r\nsesame\r\n"),
+            utf16("open\r\nsesame\r\n"),
+        ] {
+            let secret = Secret::read(&file(&content, 0o600), "some-file").unwrap();
+            assert_eq!(secret.bytes(), b"open\nsesame", "{content:x?}");
+            assert_eq!(secret.as_saved(), content.trim_ascii());
+        }
+        for random in [&b"\xff\xfe\x00\xd8"[..], b"x\0\x81\x82", b"\xef\xbb\xbf\x01", b"a\rb\0"] {
+            let secret = Secret::read(&file(random, 0o600), "some-file").unwrap();
+            assert_eq!(secret.bytes(), random);
+        }
+        let nothing = Secret::read(&file(b"\xef\xbb\xbf\r\n", 0o600), "some-file").unwrap_err();
+        assert!(nothing.to_string().ends_with("is empty"), "{nothing}");
+    }
+
+    #[test]
+    fn debug_output_does_not_show_the_secret() {
+        let path = file(b"open sesame", 0o640);
+        assert!(!format!("{:?}", Secret::read(&path, "some-file").unwrap()).contains("sesame"));
+    }
+
+    #[test]
+    fn unusable_files_are_refused_with_the_reason() {
+        let refused = |path: &Path| Secret::read(path, "some-file").unwrap_err().to_string();
+        let empty = refused(&file(b" \n", 0o600));
+        assert!(
+            empty.starts_with("some-file /") && empty.ends_with("is empty"),
+            "{empty}"
+        );
+        assert!(refused(&file(b"open sesame", 0o604)).contains("chmod o-rwx"));
+        assert!(refused(&file(&[b'x'; 5_000], 0o600)).contains("longer than"));
+        assert!(refused(Path::new("/")).ends_with("is not a file"));
+        assert!(refused(Path::new("/does/not/exist")).starts_with("cannot read /does/not/exist: "));
+    }
+}

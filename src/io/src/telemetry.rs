@@ -1,0 +1,109 @@
+//! Logging to standard error: one line per event, as text or JSON.
+
+use std::io::{self, IsTerminal};
+use std::sync::OnceLock;
+
+use cfgserver_model::macros::named_enum;
+use cfgserver_model::runtime_settings::LogWord;
+use tracing_subscriber::EnvFilter;
+
+named_enum! {
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
+    #[serde(rename_all = "lowercase")]
+    pub enum LogLevel {
+        Error = "error",
+        /// Also conditions that can lead to errors.
+        Warn = "warn",
+        /// Also important events.
+        #[default]
+        Info = "info",
+        /// Also the reasons for decisions.
+        Debug = "debug",
+        /// Also every step.
+        Trace = "trace",
+    }
+
+    pub fn as_str;
+}
+
+impl LogLevel {
+    /// The nearest log level of Sentinel.
+    pub fn word(self) -> LogWord {
+        match self {
+            Self::Error | Self::Warn => LogWord::Warning,
+            Self::Info => LogWord::Notice,
+            Self::Debug | Self::Trace => LogWord::Debug,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    #[default]
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Why logging could not be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum LogError {
+    /// The level is neither a level nor a filter.
+    #[error("log level '{0}' is not one of error, warn, info, debug, trace, nor a filter such as info,openraft=debug")]
+    Level(String),
+    /// Logging was set up before.
+    #[error("logging is already set up")]
+    Twice,
+}
+
+/// Replaces the filter; set when logging is set up.
+static FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+
+/// The filter for a level, or for an explicit filter. A plain level only holds for cfgserver; libraries log from `warn`
+/// on.
+fn filter(level: &str) -> String {
+    let plain = ["error", "warn", "info", "debug", "trace"].contains(&level);
+    if plain {
+        format!("warn,openraft=error,cfgserver={level}")
+    } else {
+        level.to_owned()
+    }
+}
+
+pub fn start(level: &str, format: LogFormat) -> Result<(), LogError> {
+    let filter = EnvFilter::try_new(filter(level)).map_err(|_| LogError::Level(level.to_owned()))?;
+    let lines = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_writer(io::stderr)
+        .with_ansi(io::stderr().is_terminal());
+    // A reload only fails after the subscriber is gone: then nothing is logged any more.
+    let started = match format {
+        LogFormat::Text => {
+            let lines = lines.with_filter_reloading();
+            let handle = lines.reload_handle();
+            _ = FILTER.set(Box::new(move |filter| _ = handle.reload(filter)));
+            lines.try_init()
+        }
+        LogFormat::Json => {
+            let lines = lines.json().flatten_event(true).with_filter_reloading();
+            let handle = lines.reload_handle();
+            _ = FILTER.set(Box::new(move |filter| _ = handle.reload(filter)));
+            lines.try_init()
+        }
+    };
+    started.map_err(|_| LogError::Twice)
+}
+
+/// Changes the log level. Does nothing if logging was not set up.
+pub fn set(word: LogWord) {
+    let level = match word {
+        LogWord::Debug => "debug",
+        LogWord::Verbose | LogWord::Notice => "info",
+        LogWord::Warning => "warn",
+        LogWord::Nothing => "off",
+    };
+    if let (Some(set), Ok(filter)) = (FILTER.get(), EnvFilter::try_new(filter(level))) {
+        set(filter);
+    }
+}

@@ -1,0 +1,189 @@
+//! TLS: certificates and keys from files, and the sessions that `platform::net` runs on its sockets.
+//!
+//! ```text
+//! TlsFiles -- load --> Tls -- server --> accepted connections
+//!                       |  \- TlsClient -> connections to Redis instances and nodes
+//!                       \--- reload: when a file has changed
+//! ```
+//!
+//! Certificates are verified against the CA file, and against a name if one is given. What does not live here: sockets.
+
+mod fault;
+mod files;
+mod load;
+mod reload;
+#[cfg(all(test, not(feature = "sim")))]
+mod tests;
+mod verify;
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use cfgserver_model::CertificateExpiry;
+use clap::ValueEnum;
+pub use fault::{TlsFault, TlsFaultKind};
+pub use files::TlsFileError;
+use load::Loaded;
+use reload::Stamp;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConnection, ServerConfig};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// `tls-cert-file` and `tls-key-file`: shown to clients, and to servers as well without `client`.
+    pub server: Option<CertificateFiles>,
+    /// `tls-client-cert-file` and `tls-client-key-file`: shown to Redis instances and other nodes.
+    pub client: Option<CertificateFiles>,
+    /// `tls-ca-cert-file`: the certificates of the CAs that are trusted.
+    pub ca: Option<PathBuf>,
+    pub auth_clients: AuthClients,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateFiles {
+    /// File of the certificate, followed by those of intermediate CAs.
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum AuthClients {
+    /// Each client needs a certificate from a trusted CA.
+    Yes,
+    #[default]
+    No,
+    /// A client may have no certificate, but not a wrong one.
+    Optional,
+}
+
+impl AuthClients {
+    /// What holds where nobody has said it: who trusts a CA asks for its certificates.
+    pub fn usual(ca: Option<&Path>) -> Self {
+        if ca.is_some() { Self::Yes } else { Self::No }
+    }
+}
+
+/// When a client is refused that speaks no TLS, or has no certificate, although it must.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsCheck {
+    /// Before it can send a request.
+    Handshake,
+    /// At each request that needs it: the server asks [`Stream::unmet`](crate::net::Stream::unmet).
+    EachRequest,
+}
+
+/// Certificates, keys and trusted CAs. They follow their files, so new connections use the current ones. Cheap to clone;
+/// the default has no files.
+#[derive(Clone, Default)]
+pub struct Tls(Option<Arc<Shared>>);
+
+struct Shared {
+    files: TlsFiles,
+    loaded: ArcSwapOption<Loaded>,
+    /// The files as they were when they were loaded.
+    stamps: std::sync::Mutex<Vec<Option<Stamp>>>,
+}
+
+impl Tls {
+    pub fn load(files: TlsFiles) -> Result<Self, TlsFileError> {
+        let stamps = reload::stamps(&files);
+        let loaded = Loaded::read(&files)?;
+        Ok(Self(Some(Arc::new(Shared {
+            files,
+            loaded: ArcSwapOption::from_pointee(loaded),
+            stamps: std::sync::Mutex::new(stamps),
+        }))))
+    }
+
+    pub fn can_accept(&self) -> bool {
+        self.server(TlsCheck::Handshake).is_some()
+    }
+
+    pub fn expiry(&self) -> CertificateExpiry {
+        self.loaded()
+            .map_or_else(CertificateExpiry::default, |loaded| loaded.expiry)
+    }
+
+    pub(crate) fn server(&self, check: TlsCheck) -> Option<Arc<ServerConfig>> {
+        let loaded = self.loaded()?;
+        match check {
+            TlsCheck::Handshake => loaded.server.clone(),
+            TlsCheck::EachRequest => loaded.server_of_probes.clone(),
+        }
+    }
+
+    pub(crate) fn demands_certificates(&self) -> bool {
+        let files = self.0.as_ref().map(|shared| &shared.files);
+        files.is_some_and(|files| files.auth_clients == AuthClients::Yes)
+    }
+
+    fn loaded(&self) -> Option<Arc<Loaded>> {
+        self.0.as_ref()?.loaded.load_full()
+    }
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Tls")
+            .field(&self.0.as_ref().map(|shared| &shared.files))
+            .finish()
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct TlsClient {
+    tls: Tls,
+    name: String,
+}
+
+/// The files are those of the whole process: only the name makes a difference.
+impl PartialEq for TlsClient {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for TlsClient {}
+
+impl TlsClient {
+    /// A client with the certificate and the trusted CAs of `tls`. The certificate of the server must be valid for
+    /// `name`; if that is empty, a trusted CA is enough.
+    pub fn new(tls: Tls, name: impl Into<String>) -> Self {
+        Self { tls, name: name.into() }
+    }
+
+    /// The same with other files.
+    #[must_use]
+    pub fn with(self, tls: &Tls) -> Self {
+        Self {
+            tls: tls.clone(),
+            ..self
+        }
+    }
+
+    /// The same for a server whose certificate may have any name.
+    #[must_use]
+    pub fn with_any_name(&self) -> Self {
+        Self::new(self.tls.clone(), "")
+    }
+
+    /// Begins a session with the server at `host:port`.
+    pub(crate) fn session(&self, host_port: &str) -> Result<ClientConnection, TlsFault> {
+        let loaded = self.tls.loaded();
+        let clients = loaded.as_ref().and_then(|loaded| loaded.client.as_ref());
+        let clients = clients.ok_or_else(TlsFault::no_ca)?;
+        let (config, name) = if self.name.is_empty() {
+            let host = host_port.rsplit_once(':').map_or(host_port, |(host, _)| host);
+            let host = host.trim_start_matches('[').trim_end_matches(']');
+            // The name is not verified, but a session needs one.
+            let name = ServerName::try_from(host).or_else(|_| ServerName::try_from("0.0.0.0"));
+            (&clients.of_any_name, name)
+        } else {
+            (&clients.of_one_name, ServerName::try_from(self.name.as_str()))
+        };
+        let name = name.map_err(|_| TlsFault::no_name(&self.name))?;
+        Ok(ClientConnection::new(config.clone(), name.to_owned())?)
+    }
+}

@@ -1,0 +1,169 @@
+//! Reads certificates and keys in PEM form. Errors say which file it is, and what it has instead.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use cfgserver_model::text;
+use rustls::pki_types::pem::{self, PemObject, SectionKind};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// A longer file is probably the wrong one. All CAs of a browser have 250 KB.
+const BYTES_MAX: u64 = 4 << 20;
+/// Access by users who are neither the owner nor in the group of a file.
+const OTHERS: u32 = 0o007;
+
+/// Why a file of certificates or keys was refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} {}: {}", of.option, of.path.display(), fault)]
+pub struct TlsFileError {
+    of: Place,
+    fault: String,
+}
+
+/// A file and the option that names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    option: &'static str,
+    path: PathBuf,
+}
+
+impl Place {
+    pub(super) fn new(option: &'static str, path: &Path) -> Self {
+        Self {
+            option,
+            path: path.to_owned(),
+        }
+    }
+
+    pub(super) fn refuse(&self, fault: impl Into<String>) -> TlsFileError {
+        TlsFileError {
+            of: self.clone(),
+            fault: fault.into(),
+        }
+    }
+
+    /// The certificates in the file; at least one.
+    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
+        let (content, sections) = self.read()?;
+        let has_key = sections.iter().any(|(kind, _)| is_key(*kind));
+        let certificates = sections
+            .into_iter()
+            .filter_map(|(kind, der)| CertificateDer::from_pem(kind, der));
+        let certificates: Vec<_> = certificates.collect();
+        match certificates.is_empty() {
+            false => Ok(certificates),
+            true if has_key || is_encrypted(&content) => Err(self.refuse("has a private key, and no certificate")),
+            true => Err(self.refuse(not_pem(&content, "certificate"))),
+        }
+    }
+
+    /// The first private key in the file.
+    pub(super) fn key(&self) -> Result<PrivateKeyDer<'static>, TlsFileError> {
+        let (content, sections) = self.read()?;
+        let others = fs::metadata(&self.path).is_ok_and(|facts| facts.permissions().mode() & OTHERS != 0);
+        if others {
+            return Err(self.refuse("every user of this machine has access to it, remove that (chmod o-rwx)"));
+        }
+        let has_certificate = sections.iter().any(|(kind, _)| *kind == SectionKind::Certificate);
+        let key = sections
+            .into_iter()
+            .find_map(|(kind, der)| PrivateKeyDer::from_pem(kind, der));
+        key.ok_or_else(|| {
+            if is_encrypted(&content) {
+                self.refuse(ENCRYPTED)
+            } else if has_certificate {
+                self.refuse("has a certificate, and no private key")
+            } else {
+                self.refuse(not_pem(&content, "private key"))
+            }
+        })
+    }
+
+    fn read(&self) -> Result<(Vec<u8>, Vec<Section>), TlsFileError> {
+        let unreadable = |error| self.refuse(format!("cannot be read: {error}"));
+        let facts = fs::metadata(&self.path).map_err(unreadable)?;
+        if !facts.is_file() {
+            return Err(self.refuse("is not a file"));
+        }
+        if facts.len() > BYTES_MAX {
+            return Err(self.refuse("is longer than 4 MiB"));
+        }
+        let content = fs::read(&self.path).map_err(unreadable)?;
+        let lines = in_lines(&content);
+        let (mut sections, mut rest) = (Vec::new(), lines.as_bytes());
+        while let Some(section) = pem::from_buf(&mut rest).map_err(|error| match is_encrypted(lines.as_bytes()) {
+            true => self.refuse(ENCRYPTED),
+            false => self.refuse(format!("is damaged: {}", in_words(&error))),
+        })? {
+            sections.push(section);
+        }
+        // A file in another form has none, and is named by its first byte.
+        let content = if sections.is_empty() {
+            content
+        } else {
+            lines.into_bytes()
+        };
+        Ok((content, sections))
+    }
+}
+
+/// Begins and ends the markers of PEM.
+const DASHES: &str = "-----";
+
+/// PEM with each marker on a line of its own, whatever an editor did to the file, or a paste into YAML, JSON or an environment
+/// variable.
+fn in_lines(content: &[u8]) -> String {
+    let decoded = text::decode(content);
+    // No backslash is in PEM: this is a line end that was quoted.
+    let text = String::from_utf8_lossy(&decoded)
+        .replace("\\r", "\n")
+        .replace("\\n", "\n");
+    let mut lines = String::with_capacity(text.len() + 64);
+    for part in text.split(DASHES) {
+        let is_marker = (part.starts_with("BEGIN ") || part.starts_with("END ")) && !part.contains('\n');
+        if is_marker {
+            lines.extend([DASHES, part, DASHES, "\n"]);
+        } else {
+            lines.extend(part.split_whitespace().flat_map(|word| [word, "\n"]));
+        }
+    }
+    lines
+}
+
+/// What is damaged. The library prints the marker as numbers.
+fn in_words(error: &pem::Error) -> String {
+    match error {
+        pem::Error::MissingSectionEnd { end_marker } => {
+            let label = String::from_utf8_lossy(end_marker);
+            format!("the line {DASHES}END {label}{DASHES} is missing")
+        }
+        other => other.to_string(),
+    }
+}
+
+const ENCRYPTED: &str = "the key is encrypted: save it without a passphrase (openssl pkey -in FILE -out FILE)";
+
+/// What a part of a PEM file is, and its content.
+type Section = (SectionKind, Vec<u8>);
+
+fn is_key(kind: SectionKind) -> bool {
+    matches!(
+        kind,
+        SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey
+    )
+}
+
+/// Whether the file has a key with a passphrase, in the new or the old form.
+fn is_encrypted(content: &[u8]) -> bool {
+    content.windows(9).any(|word| word == b"ENCRYPTED")
+}
+
+fn not_pem(content: &[u8], what: &str) -> String {
+    const SEQUENCE: u8 = 0x30;
+    match content.first() {
+        None => "is empty".to_owned(),
+        Some(&SEQUENCE) => format!("is a {what} in DER form, and PEM is needed (openssl -inform der)"),
+        Some(_) => format!("has no {what} in PEM form"),
+    }
+}

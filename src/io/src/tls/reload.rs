@@ -1,0 +1,105 @@
+//! Follows the files: certificates are exchanged while the program runs, and expire.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+use cfgserver_model::{Age, DAY_MS, Timestamp};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::load::Loaded;
+use super::{Tls, TlsFiles};
+use crate::clock::{self, Clock};
+use crate::lock;
+
+/// How often the files are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(3);
+/// How long before the end of a certificate the log begins to warn.
+const WARN_BEFORE_MS: Age = 30 * DAY_MS;
+
+/// What shows that a file has changed: device, inode, size and time of the last change.
+pub(super) type Stamp = (u64, u64, u64, i64, i64);
+
+pub(super) fn stamps(files: &TlsFiles) -> Vec<Option<Stamp>> {
+    let own = files.server.iter().chain(&files.client);
+    let own = own.flat_map(|own| [own.certificate.as_path(), own.key.as_path()]);
+    own.chain(files.ca.as_deref()).map(stamp).collect()
+}
+
+fn stamp(path: &Path) -> Option<Stamp> {
+    let facts = fs::metadata(path).ok()?;
+    Some((
+        facts.dev(),
+        facts.ino(),
+        facts.size(),
+        facts.mtime(),
+        facts.mtime_nsec(),
+    ))
+}
+
+impl Tls {
+    /// Reads changed files again and warns of certificates that expire, until `stop` is cancelled.
+    pub async fn follow(self, clock: Clock, stop: CancellationToken) {
+        let mut warned: Option<Timestamp> = None;
+        loop {
+            self.reload();
+            let now = clock.wall();
+            if warned.is_none_or(|at| now.0.abs_diff(at.0) >= DAY_MS) && self.warn_of_expiry(now) {
+                warned = Some(now);
+            }
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+
+    /// Reads the files again if one of them has changed. Certificate and key are replaced one after the other: while they
+    /// do not belong together, the old ones stay in use. Returns whether there are new ones.
+    pub(super) fn reload(&self) -> bool {
+        let Some(shared) = &self.0 else { return false };
+        let now = stamps(&shared.files);
+        if std::mem::replace(&mut *lock(&shared.stamps), now.clone()) == now {
+            return false;
+        }
+        match Loaded::read(&shared.files) {
+            Ok(loaded) => {
+                shared.loaded.store(Some(loaded.into()));
+                info!(target: "cfgserver::tls", "certificates read again, new connections use them");
+                true
+            }
+            Err(error) => {
+                warn!(target: "cfgserver::tls", %error, "changed certificates cannot be used, the old ones stay in use");
+                false
+            }
+        }
+    }
+
+    pub fn expired(&self) -> Vec<&'static str> {
+        let now = Timestamp(clock::wall_ms());
+        let expired = self.expiry().all().into_iter().filter(|(_, end)| *end < now);
+        expired.map(|(option, _)| option).collect()
+    }
+
+    /// Logs which certificates expire soon. Returns whether there are any.
+    pub(super) fn warn_of_expiry(&self, now: Timestamp) -> bool {
+        let ends = self.expiry().all();
+        let near = ends
+            .into_iter()
+            .filter(|(_, end)| end.0 < now.0.saturating_add(WARN_BEFORE_MS));
+        let mut warned = false;
+        for (option, end) in near {
+            warned = true;
+            match end.0.checked_sub(now.0) {
+                Some(left_ms) => {
+                    warn!(target: "cfgserver::tls", file = option, days = left_ms / DAY_MS, "certificate expires soon");
+                }
+                None => warn!(target: "cfgserver::tls", file = option, "certificate has expired"),
+            }
+        }
+        warned
+    }
+}

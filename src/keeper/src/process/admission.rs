@@ -1,0 +1,132 @@
+//! Which replicas get the data of which group.
+//!
+//! A replica is known by its address. It may come from another one: a host can have several. Then the instances with its port say
+//! which of them wants to follow this keeper.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::lock;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Age, HostPort, Role};
+use cfgserver_redis::{Link, LinkError, Target, request};
+use futures_util::{StreamExt, stream};
+
+use super::Keeper;
+use super::copy::facts_of;
+use super::kept::Kept;
+use super::server::Replica;
+
+/// Shortest time between two copies for a replica.
+const COPY_AGAIN_MS: Age = 30_000;
+/// After this time, the instance may have been replaced by an older release.
+const UNLOADABLE_MS: Age = 600_000;
+const LOGIN_LIMIT: Duration = Duration::from_secs(2);
+/// Most instances that are asked who a replica is, and how many at once.
+const ASKED_MAX: usize = 256;
+const ASKED_AT_ONCE: usize = 32;
+
+impl Keeper {
+    /// Whether a copy may begin. A replica that cannot use what it gets would ask for copies without end, and each costs the
+    /// instance a fork.
+    pub(super) fn may_copy(&self, replica: Address) -> bool {
+        let now = self.clock.now();
+        let mut copied = lock(&self.copied);
+        copied.retain(|_, at| now.since(*at) < COPY_AGAIN_MS);
+        let is_new = !copied.contains_key(&replica);
+        copied.entry(replica).or_insert(now);
+        is_new
+    }
+
+    /// A replica cannot load the data of an instance, and has not got them: it may have those of another one at once.
+    pub(super) fn note_unloadable(&self, replica: Address, source: Address) {
+        lock(&self.unloadable).insert((replica, source), self.clock.now());
+        lock(&self.copied).remove(&replica);
+    }
+
+    pub(super) fn is_unloadable(&self, replica: Address, source: Address) -> bool {
+        let now = self.clock.now();
+        let mut unloadable = lock(&self.unloadable);
+        unloadable.retain(|_, at| now.since(*at) < UNLOADABLE_MS);
+        unloadable.contains_key(&(replica, source))
+    }
+
+    /// The address and the group of a replica that may have its data. `id` names the history that it asks for.
+    pub(super) async fn admit(
+        &self,
+        address: Option<Address>,
+        replica: &Replica,
+        id: &str,
+    ) -> Result<(Address, Arc<Kept>), String> {
+        let from = address.ok_or("REPLCONF listening-port is needed: it says whose replica this is")?;
+        let Some((address, kept)) = self.identify(from, id).await else {
+            if let Some(name) = lock(&self.served).get(&from).cloned() {
+                lock(&self.strays).insert(from, (self.clock.now(), name));
+            }
+            return Err(format!("{from} belongs to no group that this keeper follows"));
+        };
+        self.check(&kept, replica).await?;
+        lock(&self.served).insert(address, kept.name.clone());
+        Ok((address, kept))
+    }
+
+    /// The instance that connects from an address.
+    async fn identify(&self, from: Address, id: &str) -> Option<(Address, Arc<Kept>)> {
+        let of = |address| Some((address, lock(&self.groups).of(address)?));
+        let known = lock(&self.other_addresses).get(&from).copied();
+        if let Some(found) = of(from).or_else(|| of(known?)) {
+            return Some(found);
+        }
+        let mut candidates = lock(&self.groups).with_port(from.port);
+        let names_it = |kept: &Arc<Kept>| kept.history().extent().ids.has(id);
+        if candidates.iter().any(|(_, kept)| names_it(kept)) {
+            candidates.retain(|(_, kept)| names_it(kept));
+        }
+        candidates.truncate(ASKED_MAX);
+        // It gets nothing until it has a reply, and says so.
+        let asked = candidates.into_iter().map(|(address, kept)| async move {
+            let target = Target::new(address, &kept.wanted.borrow().login).with_tls(&self.config.tls);
+            let (_, facts) = facts_of(&target).await?;
+            let is_waiting = facts.role == Role::Replica && !facts.primary_link_up;
+            (is_waiting && facts.is_set_to_follow(self.config.address)).then_some((address, kept))
+        });
+        let asked: Vec<_> = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
+        let mut waiting = asked.into_iter().flatten();
+        let found = waiting.next().filter(|_| waiting.next().is_none())?;
+        lock(&self.other_addresses).insert(from, found.0);
+        Some(found)
+    }
+
+    pub(super) async fn check(&self, kept: &Arc<Kept>, replica: &Replica) -> Result<(), String> {
+        // Whoever may log in to an instance of the group may have its data.
+        let login = replica.login.clone();
+        let key = (kept.name.clone(), login.clone());
+        if lock(&self.accepted).contains(&key) {
+            return Ok(());
+        }
+        let group = kept.wanted.borrow().clone();
+        let mut why = "no instance of the group can check the password".to_owned();
+        for source in group.sources {
+            let tls = Target::new(source, &group.login).with_tls(&self.config.tls).tls;
+            let place = HostPort {
+                host: source.ip.to_string(),
+                port: source.port,
+            };
+            let Ok(mut link) = Link::dial(&place, tls.as_ref(), login.clone(), LOGIN_LIMIT).await else {
+                continue;
+            };
+            match link.call(&[request(["PING"])], LOGIN_LIMIT).await.as_deref() {
+                Ok([Reply::Simple(_)]) => {
+                    lock(&self.accepted).insert(key);
+                    return Ok(());
+                }
+                Ok([Reply::Error(text)]) => why = format!("{source}: {text}"),
+                Err(error @ (LinkError::Auth(_) | LinkError::Certificate(_))) => {
+                    return Err(format!("{source} refuses masterauth: {error}"));
+                }
+                _ => {}
+            }
+        }
+        Err(why)
+    }
+}

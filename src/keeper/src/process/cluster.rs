@@ -1,0 +1,76 @@
+//! Asks the nodes which groups the keeper follows, and tells them how it is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::bail;
+use cfgserver_io::lock;
+use cfgserver_model::resp::Reply;
+use cfgserver_redis::{Link, request};
+use cfgserver_state::keepers::KeptGroups;
+use tracing::{info, warn};
+
+use super::Keeper;
+
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Time limit for connecting and for each reply. The groups of a large fleet take a while.
+const REPLY_LIMIT: Duration = Duration::from_secs(5);
+
+/// Follows one node after the other until the task is dropped.
+pub(super) async fn follow(keeper: Arc<Keeper>) {
+    let nodes = &keeper.config.nodes;
+    let mut faults = 0;
+    for place in nodes.places.iter().cycle() {
+        let why = match nodes.login.dial(place, REPLY_LIMIT).await {
+            Ok(mut link) => {
+                let mut digest = String::new();
+                loop {
+                    match ask(&keeper, &mut link, &mut digest).await {
+                        Ok(()) if faults > 0 => {
+                            info!(target: "cfgserver::keeper", node = %place, "a node replies again");
+                            faults = 0;
+                        }
+                        Ok(()) => {}
+                        Err(why) => break why,
+                    }
+                    tokio::time::sleep(ASK_EVERY).await;
+                }
+            }
+            Err(error) => error,
+        };
+        faults += 1;
+        if faults == nodes.places.len() {
+            // What is followed stays so.
+            warn!(target: "cfgserver::keeper", node = %place, %why, "no node replies");
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+async fn ask(keeper: &Arc<Keeper>, link: &mut Link, digest: &mut String) -> anyhow::Result<()> {
+    let address = keeper.config.address.to_string();
+    let mut requests = vec![request(["CFG", "KEEPER", "GROUPS", &address, "SINCE", digest])];
+    if let Some(report) = keeper.report() {
+        let report = serde_json::to_string(&report)?;
+        requests.push(request(["CFG", "KEEPER", "REPORT", &report]));
+    }
+    let replies = link.call(&requests, REPLY_LIMIT).await?;
+    let login = &keeper.config.nodes.login;
+    match replies.first() {
+        // It knows what was asked for last.
+        Some(Reply::Simple(_)) => {}
+        Some(Reply::Bulk(text)) => {
+            let wanted: KeptGroups = serde_json::from_slice(text)?;
+            keeper.wanted.send_replace(Some(Arc::new(wanted)));
+            *digest = KeptGroups::digest(text);
+        }
+        Some(Reply::Error(text)) => match login.explain(text, "--node-password-file") {
+            Some(why) => bail!(why),
+            None => bail!("{text}"),
+        },
+        _ => bail!("an unexpected reply"),
+    }
+    *lock(&keeper.joined.heard_at) = keeper.clock.now();
+    // Without a leader nothing is decided, and that passes.
+    Ok(())
+}

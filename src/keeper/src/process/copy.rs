@@ -1,0 +1,177 @@
+//! Passes a copy of all data on from an instance to a replica, which then goes on with the stream from the keeper's history.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use cfgserver_failover::detection::parse_info;
+use cfgserver_failover::planner::has_dropped_keys;
+use cfgserver_io::net::Stream;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Facts, Role, ServerRelease};
+use cfgserver_redis::{CopyEnd, CopyLink, Link, Target, request};
+use cfgserver_state::keepers::{Offer, counts_keepers, data_file_version};
+use tokio::io::AsyncWriteExt;
+use tracing::info;
+
+use super::Keeper;
+use super::kept::Kept;
+use super::server::{Begin, Replica};
+
+const REPLY_LIMIT: Duration = Duration::from_secs(2);
+/// A replica that waits hears of it this often: it gives up after `repl-timeout`.
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
+/// Longest time without a byte from the instance.
+const SILENCE: Duration = Duration::from_secs(60);
+/// The version of a data file is in its first bytes: `REDIS0012`.
+const HEAD_BYTES: usize = 9;
+
+fn lost(error: std::io::Error) -> String {
+    format!("the replica has left: {error}")
+}
+
+/// Waits for something, and lets the replica know that it is worth waiting.
+async fn while_waiting<T>(stream: &mut Stream, wanted: impl Future<Output = T>) -> Result<T, String> {
+    tokio::pin!(wanted);
+    loop {
+        tokio::select! {
+            found = &mut wanted => return Ok(found),
+            () = tokio::time::sleep(ALIVE_EVERY) => stream.write_all(b"\n").await.map_err(lost)?,
+        }
+    }
+}
+
+/// Passes a copy on. Returns where the stream goes on behind it.
+pub(super) async fn pass_on(
+    keeper: &Keeper,
+    kept: &Kept,
+    address: Address,
+    replica: &Replica,
+    stream: &mut Stream,
+) -> Result<Begin, String> {
+    // A copy fills the link between the regions: few at a time.
+    let _turn = while_waiting(stream, keeper.copies.acquire()).await?;
+    if !keeper.may_copy(address) {
+        return Err("the replica has had one just now".to_owned());
+    }
+    let target = |address| Target::new(address, &kept.wanted.borrow().login).with_tls(&keeper.config.tls);
+    let receiver = facts_of(&target(address)).await.map(|(_, facts)| facts.release);
+    let (source, link) = choose(keeper, kept, address, receiver.as_ref()).await?;
+    let begun = CopyLink::begin(link, replica.version(), replica.capabilities());
+    let begun = while_waiting(stream, tokio::time::timeout(SILENCE, begun)).await?;
+    let begun = begun.map_err(|_| format!("{source} does not begin a copy"))?;
+    let mut copy = begun.map_err(|error| format!("{source}: {error}"))?;
+    let next = copy.offset + 1;
+    let generation = {
+        let history = kept.history();
+        // An instance names the offset of a copy before it has sent the writes up to there: they arrive meanwhile.
+        if !matches!(history.extent().offer(&copy.replid, next), Offer::Stream | Offer::Ahead) {
+            return Err("the history of the keeper does not go on from the copy".to_owned());
+        }
+        history.generation
+    };
+    let head = format!("+FULLRESYNC {} {}\r\n", copy.replid, copy.offset);
+    stream.write_all(head.as_bytes()).await.map_err(lost)?;
+    let end = loop {
+        match received(source, copy.end()).await? {
+            Some(end) => break end,
+            None => stream.write_all(b"\n").await.map_err(lost)?,
+        }
+    };
+    let mut first = BytesMut::new();
+    while first.len() < HEAD_BYTES
+        && let Some(bytes) = received(source, copy.next()).await?
+    {
+        first.extend_from_slice(&bytes);
+    }
+    // Redis removes its data before it finds out that it cannot load the new ones, and asks again at once. It has not begun yet.
+    let version = data_file_version(&first);
+    if let Some((receiver, version)) = receiver
+        .as_ref()
+        .zip(version)
+        .filter(|(own, version)| !own.can_load_file(*version))
+    {
+        keeper.note_unloadable(address, source);
+        return Err(format!(
+            "{address} ({receiver}) cannot load the data of {source}, which have version {version}"
+        ));
+    }
+    info!(target: "cfgserver::keeper", group = %kept.name, instance = %source, replica = %address, "passing a copy on");
+    stream.write_all(end.line().as_bytes()).await.map_err(lost)?;
+    stream.write_all(&first).await.map_err(lost)?;
+    while let Some(bytes) = received(source, copy.next()).await? {
+        stream.write_all(&bytes).await.map_err(lost)?;
+    }
+    stream.flush().await.map_err(lost)?;
+    Ok(Begin {
+        generation,
+        from: next,
+        earlier: None,
+        after_copy: matches!(end, CopyEnd::Mark(_)),
+        pause: Duration::ZERO,
+    })
+}
+
+/// The next part of a copy.
+async fn received<T, E: Display>(source: Address, part: impl Future<Output = Result<T, E>>) -> Result<T, String> {
+    let part = tokio::time::timeout(SILENCE, part).await;
+    let part = part.map_err(|_| format!("{source} is silent"))?;
+    part.map_err(|error| format!("{source}: {error}"))
+}
+
+/// The instance to copy: that of the stream, unless the replica can load only the data of another one.
+async fn choose(
+    keeper: &Keeper,
+    kept: &Kept,
+    replica: Address,
+    receiver: Option<&ServerRelease>,
+) -> Result<(Address, Link), String> {
+    let connected = kept.source().connected.ok_or("no instance sends its stream")?.0;
+    let group = kept.wanted.borrow().clone();
+    let others = group.sources.iter().copied().filter(|other| *other != connected);
+    let target = |source| Target::new(source, &group.login).with_tls(&keeper.config.tls);
+    let primary = match group.sources.last() {
+        Some(primary) => facts_of(&target(*primary)).await.map(|(_, facts)| facts),
+        None => None,
+    };
+    let mut newer = None;
+    let mut why = "no instance has a copy".to_owned();
+    for source in std::iter::once(connected).chain(others) {
+        if keeper.is_unloadable(replica, source) {
+            why = format!("{replica} cannot load the data of {source}");
+            continue;
+        }
+        let Some((link, facts)) = facts_of(&target(source)).await else {
+            why = format!("{source} does not reply");
+            continue;
+        };
+        if counts_keepers(&facts) || facts.is_copying() {
+            continue;
+        }
+        // Another region would have no whole copy.
+        if facts.role == Role::Replica
+            && primary
+                .as_ref()
+                .is_some_and(|primary| has_dropped_keys(&facts, primary))
+        {
+            why = format!("{source} has dropped keys");
+            continue;
+        }
+        if receiver.is_none_or(|receiver| receiver.can_load_data_of(&facts.release)) {
+            return Ok((source, link));
+        }
+        newer = newer.or(Some((source, link)));
+    }
+    // It may send older data than its release can have, or that is unknown: the first bytes decide.
+    newer.ok_or(why)
+}
+
+/// Connects to an instance, and reads its INFO.
+pub(super) async fn facts_of(target: &Target) -> Option<(Link, Facts)> {
+    let mut link = Link::connect(target, REPLY_LIMIT).await.ok()?;
+    let replies = link.call(&[request(["INFO"])], REPLY_LIMIT).await.ok()?;
+    match replies.first()? {
+        Reply::Bulk(text) => Some((link, parse_info(text).ok()?)),
+        _ => None,
+    }
+}

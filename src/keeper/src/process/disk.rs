@@ -1,0 +1,104 @@
+//! Writes the histories of all groups to the disk, and removes what is too old or too much.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::lock;
+use cfgserver_model::{Age, Instant, Timestamp};
+use tracing::{info, warn};
+
+use super::Keeper;
+use super::kept::Kept;
+use super::left_behind::{self, Left};
+use crate::KeeperConfig;
+
+const SAVE_EVERY: Duration = Duration::from_millis(500);
+const EXPIRE_EVERY: u32 = 20;
+/// A disk counts as faulty for so long after its last fault: in quiet moments, nothing is written.
+const FAULT_MS: Age = 30_000;
+/// More than a file system keeps within the record of a file.
+const CHECK_BYTES: usize = 64 << 10;
+
+/// Saves until the task is dropped.
+pub(super) async fn save(keeper: Arc<Keeper>) {
+    let mut faulty_at: Option<Instant> = None;
+    for round in 1_u32.. {
+        tokio::time::sleep(SAVE_EVERY).await;
+        let (groups, folder) = (keeper.groups(), keeper.config.dir.clone());
+        let (now, config) = (keeper.clock.wall(), keeper.config.clone());
+        let saving = tokio::task::spawn_blocking(move || {
+            let mut fault = None;
+            let mut is_written = false;
+            for kept in &groups {
+                match kept.save(now) {
+                    Ok(written) => is_written |= written,
+                    Err(error) => fault = Some(error),
+                }
+                if kept.history().take_overrun() {
+                    fault = Some(std::io::Error::other("clients write more than it takes"));
+                }
+            }
+            if is_written {
+                // One call for all files.
+                let synced = File::open(&folder).and_then(|folder| Ok(rustix::fs::syncfs(&folder)?));
+                fault = fault.or(synced.err());
+            }
+            if round.is_multiple_of(EXPIRE_EVERY) {
+                fault = fault.or(check(&folder).err());
+                fault = fault.or(expire(&groups, &config, now).err());
+                fault = fault.or(left_behind::expire_saved(&config.dir, now, config.keep_ms).err());
+            }
+            fault
+        });
+        let (fault, now) = (saving.await.ok().flatten(), keeper.clock.now());
+        if let Some(error) = fault {
+            if faulty_at.is_none() {
+                warn!(target: "cfgserver::keeper", %error, "the disk fails: only the newest bytes of each group are kept, in memory");
+            }
+            faulty_at = Some(now);
+            *lock(&keeper.disk_fault) = Some(format!("the disk fails: {error}"));
+        } else if faulty_at.is_some_and(|at| now.since(at) >= FAULT_MS) {
+            info!(target: "cfgserver::keeper", "the disk works again");
+            faulty_at = None;
+            *lock(&keeper.disk_fault) = None;
+        }
+    }
+}
+
+/// Writes a small file, and removes it. A keeper without groups writes nothing else, and would report a full disk only when it is
+/// needed. Blocks.
+fn check(folder: &Path) -> std::io::Result<()> {
+    let path = folder.join("disk.check");
+    let mut file = File::create(&path)?;
+    let written = file.write_all(&[0; CHECK_BYTES]).and_then(|()| file.sync_data());
+    drop(file);
+    written.and(fs::remove_file(&path))
+}
+
+/// Removes the oldest parts of histories, and of those that were left. Blocks.
+fn expire(groups: &[Arc<Kept>], config: &KeeperConfig, now: Timestamp) -> std::io::Result<()> {
+    let left = left_behind::list(&config.dir)?.into_iter();
+    let mut left: VecDeque<(u64, Left)> = left.map(|left| (left.bytes(), left)).collect();
+    loop {
+        let all: Vec<_> = groups.iter().map(|kept| (kept, kept.on_disk())).collect();
+        let present: u64 = all.iter().map(|(_, (bytes, _))| bytes).sum();
+        let bytes = present + left.iter().map(|(bytes, _)| bytes).sum::<u64>();
+        let is_over = |at: Timestamp| bytes > config.disk_bytes || now.0.saturating_sub(at.0) > config.keep_ms;
+        let oldest = all.iter().filter_map(|(kept, (_, at))| Some((*kept, (*at)?)));
+        let oldest = oldest.min_by_key(|(_, at)| *at).filter(|(_, at)| is_over(*at));
+        let oldest_left = left.front().map(|(_, left)| left.at).filter(|at| is_over(*at));
+        match (oldest, oldest_left) {
+            (None, None) => return Ok(()),
+            (Some((kept, at)), other) if other.is_none_or(|other| at <= other) => kept.remove_oldest()?,
+            _ => {
+                if let Some((_, left)) = left.pop_front() {
+                    fs::remove_dir_all(left.path)?;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Which groups the keeper follows: those that the nodes want, and no others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::lock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::{Address, Age, GroupName};
+use cfgserver_state::keepers::{KeeperReport, KeptGroups};
+use tracing::{info, warn};
+
+use super::history::History;
+use super::kept::Kept;
+use super::{Keeper, STOP_LIMIT, folder_of, joined, left_behind, source};
+
+/// A group that gets nothing for so long needs attention: a failover takes some seconds.
+const FAULT_MS: Age = 15_000;
+/// A replica without a link tries again each second.
+const STRAY_MS: Age = 5_000;
+/// Folders that could not be used are tried again after so long.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// What the keeper has of the groups.
+#[derive(Default)]
+pub(super) struct Groups {
+    kept: BTreeMap<GroupName, (Arc<Kept>, Tasks)>,
+    /// The group of each instance.
+    instances: BTreeMap<Address, GroupName>,
+    /// Why a folder cannot be used.
+    unusable: BTreeMap<GroupName, String>,
+}
+
+impl Groups {
+    pub(super) fn all(&self) -> Vec<Arc<Kept>> {
+        self.kept.values().map(|(kept, _)| kept.clone()).collect()
+    }
+
+    /// The group of an instance.
+    pub(super) fn of(&self, address: Address) -> Option<Arc<Kept>> {
+        let (kept, _) = self.kept.get(self.instances.get(&address)?)?;
+        Some(kept.clone())
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<Arc<Kept>> {
+        self.kept.get(name).map(|(kept, _)| kept.clone())
+    }
+
+    /// The instances with this port.
+    pub(super) fn with_port(&self, port: u16) -> Vec<(Address, Arc<Kept>)> {
+        let own = self.instances.iter().filter(|(address, _)| address.port == port);
+        let known = own.filter_map(|(address, name)| Some((*address, self.kept.get(name)?.0.clone())));
+        known.collect()
+    }
+}
+
+/// Does what the nodes want until the task is dropped. Their next word does not wait for that: thousands of folders take a while.
+pub(super) async fn follow(keeper: Arc<Keeper>) {
+    let mut wanted = keeper.wanted.subscribe();
+    let mut has_begun = false;
+    loop {
+        let Ok(Some(now)) = wanted.wait_for(Option::is_some).await.map(|now| now.clone()) else {
+            return;
+        };
+        if !std::mem::replace(&mut has_begun, true) {
+            keeper.leave_others(&now).await;
+        }
+        keeper.apply(&now).await;
+        let is_usable = lock(&keeper.groups).unusable.is_empty();
+        tokio::select! {
+            changed = wanted.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(RETRY), if !is_usable => {}
+        }
+    }
+}
+
+impl Keeper {
+    /// An earlier process of this keeper had histories of other groups.
+    async fn leave_others(&self, wanted: &KeptGroups) {
+        let (dir, now) = (self.config.dir.clone(), self.clock.wall());
+        let names: BTreeSet<String> = wanted.groups.keys().map(folder_of).collect();
+        let leaving = tokio::task::spawn_blocking(move || left_behind::leave_others(&dir, &names, now));
+        if let Ok(Err(error)) = leaving.await {
+            warn!(target: "cfgserver::keeper", %error, "the histories of earlier groups cannot be kept");
+        }
+    }
+
+    async fn apply(self: &Arc<Self>, wanted: &KeptGroups) {
+        let instances = wanted.groups.iter().flat_map(|(name, group)| {
+            let own = group.instances.iter();
+            own.map(move |address| (*address, name.clone()))
+        });
+        let instances = instances.collect();
+        let others: BTreeMap<_, _> = {
+            let mut groups = lock(&self.groups);
+            groups.instances = instances;
+            lock(&self.other_addresses).clear();
+            groups.unusable.clear();
+            let known = std::mem::take(&mut groups.kept).into_iter();
+            let (kept, others) = known.partition(|(name, _)| wanted.groups.contains_key(name));
+            groups.kept = kept;
+            others
+        };
+        for (name, (kept, tasks)) in others {
+            info!(target: "cfgserver::keeper", group = %name, "not needed here any more");
+            tasks.shut_down(STOP_LIMIT).await;
+            kept.change(History::close);
+            let now = self.clock.wall();
+            let leaving = tokio::task::spawn_blocking(move || kept.leave_behind(None, now));
+            if let Ok(Err(error)) = leaving.await {
+                warn!(target: "cfgserver::keeper", group = %name, %error, "its history cannot be kept");
+            }
+        }
+        for (name, group) in &wanted.groups {
+            let known = lock(&self.groups).kept.get(name).map(|(kept, _)| kept.clone());
+            if let Some(kept) = known {
+                if kept.wanted.borrow().login != group.login {
+                    lock(&self.accepted).retain(|(of, _)| of != name);
+                }
+                if !kept.wanted.borrow().instances.is_subset(&group.instances) {
+                    // Some may have to go: all ask again.
+                    kept.change(History::close);
+                }
+                kept.wanted.send_if_modified(|now| {
+                    let is_other = *now != *group;
+                    now.clone_from(group);
+                    is_other
+                });
+                continue;
+            }
+            let (folder, now) = (self.config.dir.join(folder_of(name)), self.clock.wall());
+            let (own, group) = (name.clone(), group.clone());
+            let kept = match tokio::task::spawn_blocking(move || Kept::open(own, group, folder, now)).await {
+                Ok(Ok(kept)) => Arc::new(kept),
+                Ok(Err(error)) => {
+                    warn!(target: "cfgserver::keeper", group = %name, %error, "its folder cannot be used");
+                    let why = format!("its folder cannot be used: {error}");
+                    lock(&self.groups).unusable.insert(name.clone(), why);
+                    continue;
+                }
+                Err(_) => return,
+            };
+            let tasks = self.tasks.child();
+            let following = source::follow(kept.clone(), self.config.tls.clone(), self.followed.clone(), self.clock);
+            tasks.spawn_until_stopped("source", following);
+            tasks.spawn_until_stopped("joined", joined::attend(self.clone(), kept.clone()));
+            lock(&self.groups).kept.insert(name.clone(), (kept, tasks));
+        }
+    }
+
+    /// How the keeper is; `None` before it knows what the nodes want.
+    pub(super) fn report(&self) -> Option<KeeperReport> {
+        let (wanted, now) = (self.wanted.borrow().clone()?, self.clock.now());
+        let can_accept = self.config.tls.can_accept();
+        let (all, mut faults) = {
+            let groups = lock(&self.groups);
+            (groups.all(), groups.unusable.clone())
+        };
+        let (mut waiting, mut left_out) = (BTreeSet::new(), BTreeSet::new());
+        for kept in all.iter().filter(|kept| !kept.is_receiving()) {
+            let source = kept.source();
+            if source.is_left_out {
+                left_out.insert(kept.name.clone());
+                waiting.insert(kept.name.clone());
+                continue;
+            }
+            let is_old = source.idle_since.is_some_and(|at| now.since(at) >= FAULT_MS);
+            match source.fault.filter(|_| is_old) {
+                Some(fault) => _ = faults.insert(kept.name.clone(), fault),
+                None => _ = waiting.insert(kept.name.clone()),
+            }
+        }
+        for (name, _) in wanted.groups.iter().filter(|(_, group)| group.login.tls && !can_accept) {
+            let why = "it speaks TLS, and the keeper has no certificate: --tls-cert-file";
+            faults.entry(name.clone()).or_insert_with(|| why.to_owned());
+        }
+        if all.len() < wanted.groups.len() {
+            // Its folder is being opened.
+            let known: BTreeSet<&GroupName> = all.iter().map(|kept| &kept.name).collect();
+            waiting.extend(wanted.groups.keys().filter(|name| !known.contains(name)).cloned());
+        }
+        for (name, why) in self.unnoted() {
+            faults.entry(name).or_insert(why);
+        }
+        waiting.retain(|name| !faults.contains_key(name));
+        let strays = {
+            let mut strays = lock(&self.strays);
+            strays.retain(|_, (at, _)| now.since(*at) < STRAY_MS);
+            let mut groups: BTreeMap<GroupName, BTreeSet<Address>> = BTreeMap::new();
+            for (address, (_, name)) in &*strays {
+                groups.entry(name.clone()).or_default().insert(*address);
+            }
+            groups
+        };
+        Some(KeeperReport {
+            strays,
+            address: self.config.address,
+            tls: can_accept,
+            groups: wanted.groups.len() as u64,
+            waiting,
+            faults,
+            left_out,
+            disk_fault: lock(&self.disk_fault).clone(),
+            disk_bytes: all.iter().map(|kept| kept.disk_bytes()).sum(),
+            lost: lock(&self.lost).clone(),
+            joined: self.joined_reports(),
+            time: wanted
+                .groups
+                .values()
+                .any(|group| group.is_joined)
+                .then(|| self.clock.wall()),
+            check: self.check_report(),
+        })
+    }
+}

@@ -1,0 +1,328 @@
+//! The replication history of one group: what there is of it, and the newest bytes of its stream. Pure.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use cfgserver_state::keepers::{Extent, Ids};
+
+/// So much stays in memory: a replica that keeps up never waits for the disk.
+const RECENT_BYTES: u64 = 256 << 10;
+/// A quiet group has a PING now and then: each part costs more memory than its bytes.
+const RECENT_PARTS_MAX: usize = 64;
+/// So much may wait for the disk. Of a disk that is slower or full, nothing is kept.
+const UNSAVED_BYTES_MAX: u64 = 64 << 20;
+/// With so much, the stream waits for the disk.
+const UNSAVED_BYTES_MANY: u64 = 56 << 20;
+
+/// What a keeper has of a history.
+#[derive(Debug, Default)]
+pub(super) struct History {
+    extent: Extent,
+    /// Rises when readers have to ask again: the history has another name, or bytes that they may have are gone.
+    pub(super) generation: u64,
+    /// The first byte that is not on disk yet.
+    unsaved: u64,
+    /// The newest bytes, with the offset of the first one of each part.
+    recent: VecDeque<(u64, Bytes)>,
+    /// More was received than the disk has taken.
+    is_overrun: bool,
+}
+
+/// Bytes of a history.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Piece {
+    Recent(Vec<Bytes>),
+    /// They are on disk, up to this offset.
+    Saved {
+        end: u64,
+    },
+    /// They have not arrived yet.
+    End,
+    /// They are gone.
+    Lost,
+}
+
+/// What is to be written to the disk.
+#[derive(Debug)]
+pub(super) struct Unsaved {
+    pub(super) generation: u64,
+    pub(super) ids: Ids,
+    pub(super) first: u64,
+    /// The offset of the first part. What the disk has from there on is outdated.
+    pub(super) from: u64,
+    pub(super) parts: Vec<Bytes>,
+}
+
+impl History {
+    /// A history of which everything is on disk.
+    pub(super) fn saved(extent: Extent) -> Self {
+        Self {
+            unsaved: extent.next,
+            extent,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn extent(&self) -> &Extent {
+        &self.extent
+    }
+
+    /// Begins another history at this offset.
+    pub(super) fn begin(&mut self, id: &str, next: u64) {
+        *self = Self {
+            generation: self.generation + 1,
+            ..Self::saved(Extent::begin(id, next))
+        };
+    }
+
+    /// Readers have to ask again.
+    pub(super) fn close(&mut self) {
+        self.generation += 1;
+    }
+
+    /// The history goes on under another id: a replica was promoted.
+    pub(super) fn rename(&mut self, id: &str) {
+        if self.extent.rename(id) {
+            self.generation += 1;
+        }
+    }
+
+    /// Removes the bytes from this offset on: the next primary does not have them.
+    pub(super) fn cut(&mut self, next: u64) {
+        if next >= self.extent.next {
+            return;
+        }
+        while let Some((from, part)) = self.recent.back_mut() {
+            if *from < next {
+                part.truncate((next - *from) as usize);
+                break;
+            }
+            self.recent.pop_back();
+        }
+        self.extent.cut(next);
+        self.unsaved = self.unsaved.min(next);
+        self.generation += 1;
+    }
+
+    pub(super) fn append(&mut self, bytes: Bytes) {
+        let from = self.extent.next;
+        self.extent.next += bytes.len() as u64;
+        self.recent.push_back((from, bytes));
+        if self.extent.next - self.unsaved > UNSAVED_BYTES_MAX {
+            self.forget_saved();
+            self.is_overrun = true;
+        }
+        self.release();
+    }
+
+    /// Whether little more can be received before the disk has taken some.
+    pub(super) fn is_nearly_overrun(&self) -> bool {
+        self.extent.next - self.unsaved > UNSAVED_BYTES_MANY
+    }
+
+    /// Whether the disk was too slow since this was asked last.
+    pub(super) fn take_overrun(&mut self) -> bool {
+        std::mem::take(&mut self.is_overrun)
+    }
+
+    /// Whether the newest bytes are these.
+    pub(super) fn ends_with(&self, end: &[u8]) -> bool {
+        let mut left = end;
+        for (_, part) in self.recent.iter().rev() {
+            let same = part.len().min(left.len());
+            let (before, last) = left.split_at(left.len() - same);
+            if !part.ends_with(last) {
+                return false;
+            }
+            left = before;
+            if left.is_empty() {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The disk has everything before this offset.
+    pub(super) fn mark_saved(&mut self, generation: u64, next: u64) {
+        if self.generation == generation {
+            self.unsaved = self.unsaved.max(next);
+            self.release();
+        }
+    }
+
+    /// The disk has lost everything before this offset.
+    pub(super) fn mark_lost(&mut self, generation: u64, first: u64) {
+        if self.generation == generation {
+            self.extent.first = self.extent.first.max(first.min(self.extent.next));
+        }
+    }
+
+    /// The disk does not keep up, or fails. What is in memory is all that there is, and is written anew.
+    pub(super) fn forget_saved(&mut self) {
+        self.release_before(self.extent.next);
+        self.extent.first = self.recent.front().map_or(self.extent.next, |(from, _)| *from);
+        self.unsaved = self.extent.first;
+    }
+
+    fn release(&mut self) {
+        self.release_before(self.unsaved);
+    }
+
+    fn release_before(&mut self, offset: u64) {
+        while let Some((from, part)) = self.recent.front() {
+            let end = from + part.len() as u64;
+            let is_recent = self.extent.next - end < RECENT_BYTES && self.recent.len() <= RECENT_PARTS_MAX;
+            if end > offset || is_recent {
+                break;
+            }
+            self.recent.pop_front();
+        }
+    }
+
+    /// The bytes from this offset on, or where they are.
+    pub(super) fn read(&self, offset: u64) -> Piece {
+        if offset >= self.extent.next {
+            return Piece::End;
+        }
+        let begins = self.recent.front().map_or(self.extent.next, |(from, _)| *from);
+        if offset < begins {
+            return match offset < self.extent.first {
+                true => Piece::Lost,
+                false => Piece::Saved { end: self.unsaved },
+            };
+        }
+        let place = self.recent.partition_point(|(from, _)| *from <= offset) - 1;
+        let mut parts: Vec<Bytes> = self.recent.range(place..).map(|(_, part)| part.clone()).collect();
+        let skipped = (offset - self.recent[place].0) as usize;
+        parts[0] = parts[0].slice(skipped..);
+        Piece::Recent(parts)
+    }
+
+    /// What the disk lacks, and what it may still have that is outdated.
+    pub(super) fn unsaved(&self) -> Unsaved {
+        let parts = match self.read(self.unsaved) {
+            Piece::Recent(parts) => parts,
+            _ => Vec::new(),
+        };
+        Unsaved {
+            generation: self.generation,
+            ids: self.extent.ids.clone(),
+            first: self.extent.first,
+            from: self.unsaved,
+            parts,
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_state::keepers::Offer;
+
+    use super::*;
+
+    fn history() -> History {
+        let mut history = History::default();
+        history.begin("a", 101);
+        for part in ["0123", "45", "6789"] {
+            history.append(Bytes::from_static(part.as_bytes()));
+        }
+        history
+    }
+
+    fn text(history: &History, offset: u64) -> String {
+        match history.read(offset) {
+            Piece::Recent(parts) => String::from_utf8(parts.concat()).unwrap(),
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn bytes_are_read_from_any_offset() {
+        let history = history();
+        assert_eq!(text(&history, 101), "0123456789");
+        assert_eq!(text(&history, 104), "3456789");
+        assert_eq!(text(&history, 106), "56789");
+        assert_eq!(text(&history, 111), "End");
+        assert_eq!(text(&history, 100), "Lost");
+        assert!(history.ends_with(b"3456789") && history.ends_with(b"789"));
+        assert!(!history.ends_with(b"4456789") && !history.ends_with(b"x0123456789"));
+    }
+
+    #[test]
+    fn a_promoted_replica_goes_on_with_what_both_have() {
+        let mut history = history();
+        let generation = history.generation;
+        history.cut(106);
+        history.rename("b");
+        history.append(Bytes::from_static(b"x"));
+        assert!(history.generation > generation);
+        assert_eq!(text(&history, 101), "01234x");
+        assert_eq!(history.extent.offer("a", 106), Offer::Stream);
+        assert_eq!(
+            history.extent.offer("a", 107),
+            Offer::Nothing,
+            "it has a byte that the new primary lacks"
+        );
+        assert_eq!(history.extent.offer("b", 107), Offer::Stream);
+        assert_eq!(history.extent.offer("b", 108), Offer::Ahead);
+        assert_eq!(history.extent.offer("b", 100), Offer::Nothing);
+        assert_eq!(history.extent.offer("c", 106), Offer::Nothing);
+    }
+
+    #[test]
+    fn what_is_on_disk_leaves_the_memory() {
+        let mut history = history();
+        let part = Bytes::from(vec![b'x'; 100 << 10]);
+        for _ in 0..5 {
+            history.append(part.clone());
+        }
+        assert_eq!(text(&history, 101).len(), (500 << 10) + 10, "nothing is on disk yet");
+        let unsaved = history.unsaved();
+        assert_eq!((unsaved.from, unsaved.parts.len()), (101, 8));
+        history.mark_saved(unsaved.generation + 1, history.extent.next);
+        assert_eq!(history.unsaved().from, 101, "of another history");
+        history.mark_saved(unsaved.generation, history.extent.next);
+        assert!(text(&history, 101).starts_with("Saved"));
+        assert_eq!(history.extent.offer("a", 101), Offer::Stream);
+        assert!(history.unsaved().parts.is_empty());
+
+        history.forget_saved();
+        assert_eq!(history.extent.offer("a", 101), Offer::Nothing);
+        assert_eq!(history.extent.next - history.extent.first, 300 << 10);
+    }
+
+    #[test]
+    fn a_quiet_group_needs_little_memory() {
+        let mut history = history();
+        for _ in 0..1_000 {
+            history.append(Bytes::from_static(b"*1\r\n$4\r\nPING\r\n"));
+        }
+        assert!(history.recent.len() > 1_000, "nothing is on disk yet");
+        history.mark_saved(history.generation, history.extent.next);
+        assert_eq!(history.recent.len(), RECENT_PARTS_MAX);
+    }
+
+    #[test]
+    fn a_disk_that_does_not_keep_up_is_given_up() {
+        let mut history = history();
+        let part = Bytes::from(vec![b'x'; 1 << 20]);
+        for _ in 0..65 {
+            history.append(part.clone());
+        }
+        assert!(history.extent.first > 101, "not all is kept");
+        assert!(history.extent.next - history.extent.first <= 2 << 20);
+        assert!(history.take_overrun() && !history.take_overrun());
+    }
+
+    #[test]
+    fn a_cut_takes_back_what_was_saved() {
+        let mut history = history();
+        history.mark_saved(history.generation, 111);
+        history.cut(103);
+        history.append(Bytes::from_static(b"yz"));
+        let unsaved = history.unsaved();
+        assert_eq!((unsaved.from, unsaved.parts), (103, vec![Bytes::from_static(b"yz")]));
+        assert_eq!(text(&history, 102), "1yz");
+    }
+}

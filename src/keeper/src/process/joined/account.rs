@@ -1,0 +1,235 @@
+//! What a keeper reports of one pair, through all the relays that it has run for it.
+
+use bytes::Bytes;
+use cfgserver_model::text::{count, data_size};
+use cfgserver_model::{Address, Age, DAY_MS, Instant, Timestamp};
+use cfgserver_relay::{Counts, Filling, Relay, Side};
+use cfgserver_state::keepers::{
+    CLOCK_MS_MAX, EXAMPLES_MAX, JoinedReport, KeyExample, OutdatedWrites, Pair, add_counts, add_examples,
+};
+use tracing::warn;
+
+use super::Halt;
+
+/// A relay that does not run for so long has failed: a failover takes some seconds.
+const FAULT_MS: Age = 8_000;
+/// So many relays get one order to copy big keys: it may be the copy that ends each of them.
+const BIG_RELAYS: u8 = 3;
+const KEY_BYTES_MAX: usize = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct Account {
+    /// Only what is counted.
+    counted: JoinedReport,
+    /// The day of `conflicts_today`.
+    day: u64,
+    /// How the relay is that runs, and the place of its decider.
+    running: Option<(JoinedReport, usize)>,
+    /// Since when none runs, and why.
+    stopped_at: Instant,
+    why: String,
+    is_undecided: bool,
+    /// A side refuses writes: why, and when it did so last.
+    refusal: Option<(String, Instant)>,
+    /// When all keys were compared last, and for which order.
+    compared: (Option<Timestamp>, u64),
+    /// The last order to copy big keys, and how many more relays may get it.
+    big_order: u64,
+    big_relays: u8,
+}
+
+fn example(server: &str, key: &[u8], at: Timestamp, text: String) -> KeyExample {
+    let more = if key.len() > KEY_BYTES_MAX { "..." } else { "" };
+    let key = format!("{}{more}", key[..key.len().min(KEY_BYTES_MAX)].escape_ascii());
+    KeyExample {
+        at,
+        server: server.to_owned(),
+        key,
+        text,
+    }
+}
+
+impl Account {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            stopped_at: now,
+            why: "its relay has not begun".to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// The relay has ended, or has not begun. Returns whether the reason is news.
+    pub(super) fn halt(&mut self, halt: &Halt, now: Instant) -> bool {
+        let has_run = self.running.take().is_some();
+        if has_run {
+            self.stopped_at = now;
+        }
+        self.is_undecided = matches!(halt, Halt::Undecided);
+        let before = std::mem::replace(&mut self.why, halt.to_string());
+        has_run || before != self.why
+    }
+
+    /// `regions` are those of the decider and of the follower.
+    pub(super) fn count(&mut self, counts: &Counts, server: &str, regions: [&str; 2], now: Timestamp) {
+        self.begin_day(now);
+        let counted = &mut self.counted;
+        counted.writes += counts.passed.iter().sum::<u64>();
+        counted.copies += counts.copied;
+        counted.conflicts_today += counts.conflicts.values().sum::<u64>();
+        add_counts(&mut counted.conflicts, &counts.conflicts);
+        for what in counts.unfit.keys().filter(|what| !counted.unfit.contains_key(*what)) {
+            warn!(target: "cfgserver::keeper", server, what, "clients write what is not passed on");
+        }
+        add_counts(&mut counted.unfit, &counts.unfit);
+        let recent = counts.recent.iter().map(|conflict| {
+            let [own, other] = if conflict.side == Side::Decider {
+                regions
+            } else {
+                [regions[1], regions[0]]
+            };
+            let text = format!(
+                "{} in {own} met a write of {other}; that of {} came last",
+                conflict.command, regions[1]
+            );
+            example(server, &conflict.key, Timestamp(conflict.at_ms), text)
+        });
+        add_examples(&mut counted.recent, recent);
+    }
+
+    fn begin_day(&mut self, now: Timestamp) {
+        if std::mem::replace(&mut self.day, now.0 / DAY_MS) != self.day {
+            self.counted.conflicts_today = 0;
+        }
+    }
+
+    pub(super) fn runs(&mut self, relay: &Relay, decider: usize, server: &str, no_copies: Option<&str>) {
+        let unsettled = relay.unsettled_keys() as u64;
+        let big = relay.big_keys().take(EXAMPLES_MAX).map(|big| {
+            let size = if big.elements > 1 {
+                count(big.elements, "element")
+            } else {
+                data_size(big.bytes)
+            };
+            example(
+                server,
+                &big.key,
+                Timestamp(0),
+                format!("{size}: not copied, it would block both primaries (--big)"),
+            )
+        });
+        let no_copies = no_copies.filter(|_| unsettled > 0);
+        let report = JoinedReport {
+            running: 1,
+            filling: u64::from(relay.filling() != Filling::No),
+            behind_ms: relay.behind_ms(),
+            behind_bytes: relay.behind_bytes(),
+            unsettled,
+            held: no_copies.map_or(relay.big_count() as u64, |_| unsettled),
+            held_keys: big.collect(),
+            no_copies: no_copies.map(|why| format!("{server}: {why}: upgrade it, or let it decide")),
+            ..JoinedReport::default()
+        };
+        // It has no news of the decider before that.
+        if relay.has_echo() {
+            self.running = Some((report, decider));
+        }
+    }
+
+    /// Takes how far the clock of each primary is from that of the keeper.
+    pub(super) fn clocks(&mut self, differences: [(Age, Address); 2]) {
+        if let Some((report, _)) = &mut self.running {
+            report.wrong_clock = differences.into_iter().filter(|(ms, _)| *ms > CLOCK_MS_MAX).max();
+        }
+    }
+
+    /// The next relay finds a refusal again only with its next write.
+    pub(super) fn refused(&mut self, why: Option<String>, now: Instant) {
+        self.refusal = why.map(|why| (why, now)).or(self.refusal.take());
+    }
+
+    pub(super) fn outdated(&mut self, mut new: OutdatedWrites) {
+        if let Some(place) = self.counted.lost.iter().position(|known| known.group == new.group) {
+            let known = self.counted.lost.swap_remove(place);
+            new.writes += known.writes;
+            new.fault = new.fault.max(known.fault);
+        }
+        self.counted.lost.push(new);
+    }
+
+    pub(super) fn differed(&mut self, keys: &[Bytes], server: &str, now: Timestamp) {
+        self.counted.defects += keys.len() as u64;
+        let examples = keys.iter().take(EXAMPLES_MAX);
+        add_examples(
+            &mut self.counted.differing,
+            examples.map(|key| example(server, key, now, "differed without a write, and was copied".to_owned())),
+        );
+    }
+
+    pub(super) fn compared(&mut self, order: u64, now: Timestamp) {
+        self.compared = (Some(now), order.max(self.compared.1));
+    }
+
+    pub(super) fn compared_order(&self) -> u64 {
+        self.compared.1
+    }
+
+    /// Passes an order to copy big keys to the relay: a new one, or one that the last relay has left undone. `taken` is the last order that
+    /// this relay has looked at.
+    pub(super) fn order_big(&mut self, order: u64, taken: &mut Option<u64>, relay: &mut Relay) {
+        if order > self.big_order {
+            (self.big_order, self.big_relays) = (order, BIG_RELAYS);
+        }
+        if taken.replace(self.big_order) != Some(self.big_order) && self.big_relays > 0 {
+            self.big_relays -= 1;
+            relay.order_big();
+        }
+        if !relay.has_big_order() {
+            self.big_relays = 0;
+        }
+    }
+
+    /// Adds what was counted for a pair that another keeper has now.
+    pub(super) fn inherit(&mut self, other: &Self, now: Timestamp) {
+        self.begin_day(now);
+        let mut counts = other.counts(now);
+        std::mem::take(&mut counts.lost)
+            .into_iter()
+            .for_each(|lost| self.outdated(lost));
+        self.counted.add(&counts);
+    }
+
+    pub(super) fn counts(&self, now: Timestamp) -> JoinedReport {
+        let conflicts_today = if self.day == now.0 / DAY_MS {
+            self.counted.conflicts_today
+        } else {
+            0
+        };
+        JoinedReport {
+            conflicts_today,
+            ..self.counted.clone()
+        }
+    }
+
+    pub(super) fn report(&self, pair: &Pair, now: Instant, wall: Timestamp) -> JoinedReport {
+        let (mut report, server) = (JoinedReport::default(), || pair.server.clone());
+        match &self.running {
+            Some((running, decider)) => {
+                report = JoinedReport {
+                    turned: u64::from(*decider != pair.decider),
+                    ..running.clone()
+                }
+            }
+            None if self.is_undecided => (report.failing, report.undecided) = (1, [server()].into()),
+            None if now.since(self.stopped_at) < FAULT_MS => report.starting = 1,
+            None => (report.failing, report.faults) = (1, [(server(), self.why.clone())].into()),
+        }
+        if let Some((why, _)) = self.refusal.as_ref().filter(|(_, at)| now.since(*at) < FAULT_MS / 4) {
+            report
+                .faults
+                .insert(server(), format!("writes of the other region wait: {why}"));
+        }
+        (report.compared_at, report.compared_order) = self.compared;
+        report.add(&self.counts(wall));
+        report
+    }
+}

@@ -1,0 +1,261 @@
+//! The start of a relay: it claims both sides, finds where to go on, opens both streams, and writes its first marks.
+
+use bytes::Bytes;
+use cfgserver_failover::detection::{databases, parse_info};
+use cfgserver_io::random;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Age, Facts, Instant, Role, ServerRelease};
+use cfgserver_relay::{APPLY_SCRIPT, CLAIM_SCRIPT, COPY_SCRIPT, Filling, Found, Mark, Stamp, Start, UNSETTLED, Wish};
+use cfgserver_state::keepers::{Ids, Pair, PairSide};
+use tracing::{info, warn};
+
+use super::super::Keeper;
+use super::Halt;
+use super::primary::{FIRST_CURSOR, Primary, REPLY_LIMIT, word};
+use super::streams::{Feed, NoFeed};
+
+/// A history counts as gone when no keeper has had it for so long: the one that has it may be restarting.
+const GONE_MS: Age = 15_000;
+const NAMES_AT_ONCE: usize = 10_000;
+
+/// Since when each side's history, by its id, cannot be read from where it is needed.
+#[derive(Default)]
+pub(super) struct Gaps([Option<(String, Instant)>; 2]);
+
+/// One side of a relay that has begun.
+pub(super) struct Claimed {
+    pub(super) primary: Primary,
+    pub(super) feed: Feed,
+    pub(super) id: String,
+    /// The digests by which it knows the scripts that apply and copy.
+    pub(super) scripts: [Bytes; 2],
+    /// What its clock showed at a moment.
+    pub(super) time: (u64, Instant),
+    pub(super) was_empty: bool,
+    pub(super) release: ServerRelease,
+}
+
+pub(super) struct Begun {
+    pub(super) start: Start,
+    pub(super) sides: [Claimed; 2],
+    /// The follower's unsettled keys.
+    pub(super) names: Vec<Bytes>,
+}
+
+/// What a claim has found.
+struct Seen {
+    found: Found,
+    facts: Facts,
+    has_mark: bool,
+}
+
+pub(super) async fn begin(keeper: &Keeper, pair: &Pair, gaps: &mut Gaps) -> Result<Begun, Halt> {
+    // A claim stops the last relay, and is a write: none is made while this one cannot run.
+    if let Some(side) = pair.sides.iter().find(|side| side.keepers.is_empty()) {
+        return Err(Halt::Fault(format!("no keeper in {} is heard", side.region)));
+    }
+    let ((mut one, scripts), (mut other, other_scripts)) =
+        tokio::try_join!(prepare(keeper, pair, 0), prepare(keeper, pair, 1))?;
+    let number = random::bytes()
+        .map(u64::from_le_bytes)
+        .map_err(|error| Halt::Fault(error.to_string()))?;
+    let claim = Stamp {
+        relay: number,
+        batch: 0,
+    };
+    let first = look(&mut one, &pair.sides[0], claim).await?;
+    let second = look(&mut other, &pair.sides[1], claim).await?;
+    // A second claim shows whether the first one still holds.
+    let mut again = look(&mut one, &pair.sides[0], claim).await?;
+    if again.found.mark.as_ref().map(|mark| mark.stamp) != first.has_mark.then_some(claim) {
+        return Err(Halt::Replaced);
+    }
+    again.found.mark = first.found.mark;
+    let (mut seen, mut primaries) = ([again, second], [one, other]);
+    let (start, [feed, other_feed]) = open_streams(keeper, pair, &mut seen, number, gaps).await?;
+    let (decider, follower) = (start.decider, 1 - start.decider);
+    let names = match start.marks[follower].filling {
+        Filling::No if seen[follower].found.has_names => names(&mut primaries[follower]).await?,
+        _ => Vec::new(),
+    };
+    let mut times = [(0, Instant::default()); 2];
+    for side in [decider, follower] {
+        let (primary, mark) = (&mut primaries[side], &start.marks[side]);
+        let forgets = u8::from(mark.decides || mark.filling != Filling::No);
+        let behind = if seen[side].has_mark { word(claim) } else { Bytes::new() };
+        let first = claim_request(primary, [behind, mark.text(), word(forgets)]);
+        let asked_at = keeper.clock.now();
+        let replies = primary.call(&[first, request(["TIME"])], REPLY_LIMIT).await?;
+        times[side] = (
+            replies
+                .last()
+                .and_then(milliseconds)
+                .ok_or_else(|| primary.senseless())?,
+            asked_at,
+        );
+    }
+    let (joined, server, decides) = (&pair.joined, &pair.server, &pair.sides[decider].region);
+    match start.marks[follower].filling {
+        Filling::No => info!(target: "cfgserver::keeper", joined, server, decides, "relay runs"),
+        _ => {
+            warn!(target: "cfgserver::keeper", joined, server, decides, filled = %pair.sides[follower].group, "relay runs, and copies all keys")
+        }
+    }
+    let claimed = |side: usize, primary, feed, scripts| Claimed {
+        primary,
+        feed,
+        scripts,
+        id: seen[side].found.ids.id.clone(),
+        time: times[side],
+        was_empty: seen[side].found.is_empty,
+        release: seen[side].facts.release.clone(),
+    };
+    let [one, other] = primaries;
+    let sides = [
+        claimed(0, one, feed, scripts),
+        claimed(1, other, other_feed, other_scripts),
+    ];
+    Ok(Begun { start, sides, names })
+}
+
+/// Connects to a side, and loads the scripts there. Nothing is written to another process than the one on record.
+async fn prepare(keeper: &Keeper, pair: &Pair, side: usize) -> Result<(Primary, [Bytes; 2]), Halt> {
+    let mut primary = Primary::connect(pair, side, &keeper.config.tls).await?;
+    let requests = [
+        request(["INFO"]),
+        request(["SCRIPT", "LOAD", APPLY_SCRIPT]),
+        request(["SCRIPT", "LOAD", COPY_SCRIPT]),
+    ];
+    match primary.call(&requests, REPLY_LIMIT).await?.as_slice() {
+        [Reply::Bulk(info), Reply::Bulk(apply), Reply::Bulk(copy)] => {
+            facts(info, &pair.sides[side])?;
+            Ok((primary, [apply.clone(), copy.clone()]))
+        }
+        _ => Err(primary.senseless()),
+    }
+}
+
+fn facts(info: &[u8], side: &PairSide) -> Result<Facts, Halt> {
+    let fault = |why: &str| Halt::Fault(format!("{}: {why}", side.primary));
+    let facts = parse_info(info).map_err(|error| fault(&error.to_string()))?;
+    if facts.role != Role::Primary || facts.loading {
+        return Err(fault("it is no primary at the moment"));
+    }
+    if side.process.as_ref() != Some(&facts.run_id) {
+        return Err(fault("it was restarted, and the nodes have not accepted it yet"));
+    }
+    Ok(facts)
+}
+
+fn claim_request<const N: usize>(primary: &Primary, arguments: [Bytes; N]) -> Vec<Bytes> {
+    let keys = [primary.mark.clone(), word(UNSETTLED)];
+    request(["EVAL", CLAIM_SCRIPT, "2"])
+        .into_iter()
+        .chain(keys)
+        .chain(arguments)
+        .collect()
+}
+
+/// Claims a side, and reads what it has.
+async fn look(primary: &mut Primary, side: &PairSide, claim: Stamp) -> Result<Seen, Halt> {
+    let requests = [
+        claim_request(primary, [word(claim)]),
+        request(["EXISTS", UNSETTLED]),
+        request(["INFO"]),
+    ];
+    let replies = primary.call(&requests, REPLY_LIMIT).await?;
+    let [text, Reply::Integer(names), Reply::Bulk(info)] = replies.as_slice() else {
+        return Err(primary.senseless());
+    };
+    let (facts, has_mark) = (facts(info, side)?, matches!(text, Reply::Bulk(_)));
+    let mark = text.as_text().and_then(|text| Mark::parse(text.as_bytes()));
+    if has_mark && mark.is_none() {
+        let name = String::from_utf8_lossy(&primary.mark);
+        return Err(Halt::Fault(format!(
+            "{}: the key {name} is not a mark that this version can read",
+            primary.address
+        )));
+    }
+    let lineage = facts.lineage.as_ref().ok_or_else(|| primary.senseless())?;
+    let found = Found {
+        mark,
+        ids: Ids {
+            id: lineage.replid.to_string(),
+            former: lineage.replid2.as_ref().map(|id| (id.to_string(), facts.second_offset)),
+        },
+        head: facts.primary_offset,
+        kept_behind: 0,
+        is_empty: databases(&String::from_utf8_lossy(info)).get(&0).copied().unwrap_or(0)
+            <= u64::from(has_mark) + names.unsigned_abs(),
+        has_names: *names > 0,
+    };
+    Ok(Seen { found, facts, has_mark })
+}
+
+/// Plans the start until both streams can be read from where it says.
+async fn open_streams(
+    keeper: &Keeper,
+    pair: &Pair,
+    seen: &mut [Seen; 2],
+    number: u64,
+    gaps: &mut Gaps,
+) -> Result<(Start, [Feed; 2]), Halt> {
+    let wish = Wish {
+        epoch: pair.epoch,
+        decider: pair.decider,
+        fill: pair.fill,
+    };
+    loop {
+        let found = seen.each_ref().map(|seen| seen.found.clone());
+        let start = Start::plan(&found, wish, number, keeper.clock.wall().0).map_err(|_| Halt::Undecided)?;
+        let open = |side: usize| {
+            Feed::open(
+                &pair.sides[side],
+                &found[side].ids.id,
+                start.behind[side],
+                &keeper.config.tls,
+            )
+        };
+        let feeds = match tokio::join!(open(0), open(1)) {
+            (Ok(one), Ok(other)) => {
+                *gaps = Gaps::default();
+                return Ok((start, [one, other]));
+            }
+            (Err(NoFeed::Fault(why)), _) | (_, Err(NoFeed::Fault(why))) => return Err(Halt::Fault(why)),
+            (one, other) => [one.is_ok(), other.is_ok()],
+        };
+        let now = keeper.clock.now();
+        let mut patient = None;
+        for side in (0..2).filter(|side| !feeds[*side]) {
+            let (found, gap) = (&mut seen[side].found, &mut gaps.0[side]);
+            gap.take_if(|(id, _)| *id != found.ids.id);
+            let (_, since) = gap.get_or_insert_with(|| (found.ids.id.clone(), now));
+            if now.since(*since) < GONE_MS || start.behind[side] >= found.head {
+                patient = Some(&pair.sides[side]);
+            }
+            found.kept_behind = start.behind[side] + 1;
+        }
+        if let Some(PairSide { group, region, .. }) = patient {
+            return Err(Halt::Fault(format!(
+                "no keeper in {region} has all writes of {group} since the last relay"
+            )));
+        }
+    }
+}
+
+async fn names(primary: &mut Primary) -> Result<Vec<Bytes>, Halt> {
+    let (mut names, mut cursor) = (Vec::new(), Some(word(FIRST_CURSOR)));
+    while let Some(from) = cursor {
+        let (page, next) = primary.scan(&["SSCAN", UNSETTLED], &from, NAMES_AT_ONCE).await?;
+        names.extend(page);
+        cursor = next;
+    }
+    Ok(names)
+}
+
+/// Reads the reply to `TIME`.
+fn milliseconds(reply: &Reply) -> Option<u64> {
+    let Reply::Array(parts) = reply else { return None };
+    let number = |place: usize| parts.get(place)?.as_text()?.parse::<u64>().ok();
+    Some(number(0)? * 1_000 + number(1)? / 1_000)
+}

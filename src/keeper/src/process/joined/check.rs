@@ -1,0 +1,124 @@
+//! Counts the writes of a group that would not fit joined pools, while an operator checks its pool.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use cfgserver_io::lock;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Age, Timestamp};
+use cfgserver_redis::{Link, Target};
+use cfgserver_relay::{BIG_KEYS, BIG_SCRIPT, Item, Units, script_with_limits, unfit};
+use cfgserver_state::keepers::{CheckReport, CheckedGroup};
+
+use super::super::Keeper;
+use super::super::kept::Kept;
+use super::notes::head;
+use super::primary::REPLY_LIMIT;
+use super::streams::OwnFeed;
+
+const RETRY: Duration = Duration::from_millis(200);
+/// The primary is asked so often for the size of so many written keys.
+const SAMPLE_MS: Age = 200;
+const SAMPLE_KEYS: usize = 200;
+/// The most keys of a group that one check asks for.
+const SAMPLED_MAX: usize = 10_000;
+
+/// The written keys whose size is asked for.
+#[derive(Default)]
+struct Sample {
+    all: BTreeSet<Bytes>,
+    next: Vec<Bytes>,
+}
+
+impl Sample {
+    fn take(&mut self, key: &[u8]) {
+        if self.next.len() < SAMPLE_KEYS && self.all.len() < SAMPLED_MAX && !self.all.contains(key) {
+            let key = Bytes::copy_from_slice(key);
+            self.all.insert(key.clone());
+            self.next.push(key);
+        }
+    }
+
+    /// How many of the next keys are big. A user who may not run scripts gets 0: the plan names that.
+    async fn count_big(&mut self, link: &mut Link) -> anyhow::Result<u64> {
+        let mut words = script_with_limits(BIG_SCRIPT);
+        words.append(&mut self.next);
+        Ok(match link.call(&[words], REPLY_LIMIT).await?.pop() {
+            Some(Reply::Integer(big)) => big.unsigned_abs(),
+            _ => 0,
+        })
+    }
+}
+
+/// Counts for each check, until the task is dropped.
+pub(super) async fn check(keeper: &Keeper, kept: &Kept) {
+    let mut wanted = kept.wanted.subscribe();
+    while let Ok(Some(until)) = wanted
+        .wait_for(|group| group.checked_until.is_some())
+        .await
+        .map(|group| group.checked_until)
+    {
+        let counting = async {
+            _ = count(keeper, kept, until).await;
+            tokio::time::sleep(RETRY).await;
+        };
+        tokio::select! {
+            () = Box::pin(counting) => {}
+            _ = wanted.wait_for(|group| group.checked_until != Some(until)) => {}
+        }
+    }
+}
+
+async fn count(keeper: &Keeper, kept: &Kept, until: Timestamp) -> anyhow::Result<()> {
+    let group = kept.wanted.borrow().clone();
+    let target = Target::new(*group.sources.last().context("no primary")?, &group.login).with_tls(&keeper.config.tls);
+    let mut link = Link::connect_for_data(&target, REPLY_LIMIT).await?;
+    let (id, byte) = head(&mut link).await?;
+    let mut feed = OwnFeed::behind(kept, &id, byte).context("another history")?;
+    let (mut units, mut sample) = (Units::without_waiting(), Sample::default());
+    let (mut big, mut asks_at) = (0, keeper.clock.now());
+    loop {
+        {
+            let mut report = lock(&keeper.joined.check);
+            report.take_if(|report| report.until != until);
+            let report = report.get_or_insert_with(|| CheckReport {
+                until,
+                ..CheckReport::default()
+            });
+            let counts = report.groups.entry(kept.name.clone()).or_default();
+            add(counts, &mut units, &mut sample);
+            if big > 0 {
+                counts.unfit.insert(BIG_KEYS.to_owned(), big);
+            }
+        }
+        tokio::select! {
+            biased;
+            () = keeper.clock.sleep_until(asks_at), if !sample.next.is_empty() => {
+                big += sample.count_big(&mut link).await?;
+                asks_at = keeper.clock.now().plus(SAMPLE_MS);
+            }
+            parts = feed.receive() => {
+                feed.take(&parts.context("another history")?, |command| units.take(command.words, command.end))?;
+            }
+        }
+    }
+}
+
+fn add(counts: &mut CheckedGroup, units: &mut Units, sample: &mut Sample) {
+    counts.is_read = true;
+    let of_clients = std::iter::from_fn(|| units.next(0)).filter(|unit| unit.mark().is_none());
+    for item in of_clients
+        .flat_map(|unit| unit.items)
+        .filter(|item| !matches!(item, Item::Signal(_)))
+    {
+        counts.writes += 1;
+        if let Some(why) = unfit(&item) {
+            *counts.unfit.entry(why).or_default() += 1;
+        }
+        if let Item::Write(write) = &item {
+            write.keys().for_each(|key| sample.take(key));
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Lists all keys of a pair: to fill the follower, and to compare both sides again and again.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_io::lock;
+use cfgserver_model::Age;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_relay::{DIGEST_SCRIPT, Filling, Relay, Value, is_own_key, script_with_limits};
+use tracing::{error, info};
+
+use super::Halt;
+use super::outdated::save;
+use super::primary::{FIRST_CURSOR, LONG_LIMIT, Primary, bulks, word};
+use super::relay::{Session, Shared};
+
+/// A page takes a round trip, and blocks the instance for about a microsecond a key.
+const FILL_KEYS: usize = 4_000;
+const COMPARED_KEYS: usize = 100;
+/// The same when an operator waits.
+const HURRIED_KEYS: usize = 1_000;
+/// All relays of a keeper together compare a thousand keys a second.
+const KEY_MS: Age = 1;
+/// Each page costs at least so much of that time: a thousand empty groups are not compared all the time.
+const PAGE_MS: Age = 50;
+/// Between two comparisons of a pair, and before the first one.
+const REST_MS: Age = 60_000;
+const FIRST_REST_MS: Age = 10_000;
+/// So many keys that differ are looked at again together.
+const SUSPECTS_MAX: usize = 1_000;
+/// Longer than any write takes while the relay keeps up.
+const SETTLE: Duration = Duration::from_millis(1_200);
+/// How a digest begins that says nothing of the value.
+const OPAQUE: &[u8] = b"?";
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+pub(super) struct Keys<'a> {
+    pub(super) session: &'a Session<'a>,
+    pub(super) shared: &'a Shared,
+    /// The place of the decider in the pair.
+    pub(super) place: usize,
+    /// The follower had keys when the relay began.
+    pub(super) has_own_keys: bool,
+}
+
+/// Connections to the decider and to the follower.
+type Both = [Primary; 2];
+
+impl Keys<'_> {
+    pub(super) async fn run(&self) -> Result<Infallible, Halt> {
+        let (clock, mut wanted) = (self.session.keeper.clock, self.session.wanted.clone());
+        // Only at its beginning does a relay find that it has to fill.
+        self.until(Relay::is_caught_up).await;
+        if lock(&self.shared.relay).filling() != Filling::No {
+            Box::pin(self.fill()).await?;
+        }
+        let mut rest_ms = FIRST_REST_MS;
+        loop {
+            let done = lock(self.session.account).compared_order();
+            _ = tokio::time::timeout(
+                Duration::from_millis(rest_ms),
+                wanted.wait_for(|pair| pair.compare > done),
+            )
+            .await;
+            let order = wanted.borrow().compare;
+            tokio::select! {
+                compared = Box::pin(self.compare(order > done)) => compared?,
+                _ = wanted.wait_for(|pair| pair.compare > order) => continue,
+            }
+            lock(self.session.account).compared(order, clock.wall());
+            rest_ms = REST_MS;
+        }
+    }
+
+    async fn until(&self, holds: impl Fn(&Relay) -> bool) {
+        let mut pause = LOOK_EVERY;
+        while !holds(&lock(&self.shared.relay)) {
+            tokio::time::sleep(pause).await;
+            pause = (pause + pause / 8).min(SETTLE / 4);
+        }
+    }
+
+    async fn connect(&self) -> Result<Both, Halt> {
+        let connect = async |side| {
+            let mut primary = Primary::connect(self.session.pair, side, &self.session.keeper.config.tls).await?;
+            // A key that is compared would count as used, and others be evicted in its place. Redis 7.0 refuses this.
+            let requests = [request(["CLIENT", "NO-TOUCH", "ON"])];
+            let replies = primary.link.call(&requests, LONG_LIMIT).await;
+            replies.map_err(Halt::of(primary.address))?;
+            Ok::<_, Halt>(primary)
+        };
+        Ok(tokio::try_join!(connect(self.place), connect(1 - self.place))?.into())
+    }
+
+    async fn fill(&self) -> Result<(), Halt> {
+        self.until(Relay::wants_keys).await;
+        let (mut both, began_at) = (self.connect().await?, self.session.keeper.clock.now());
+        let (is_saving, mut listed) = (lock(&self.shared.relay).filling() == Filling::Saving, 0);
+        for side in 0..1 + usize::from(self.has_own_keys) {
+            let mut cursor = Some(word(FIRST_CURSOR));
+            while let Some(from) = cursor {
+                let (keys, next) = both[side].scan(&["SCAN"], &from, FILL_KEYS).await?;
+                if is_saving {
+                    // The first round has just copied those that the decider has.
+                    self.save_differing(&mut both, &keys, side == 1).await?;
+                }
+                self.until(Relay::wants_keys).await;
+                lock(&self.shared.relay).take_keys(&keys);
+                self.shared.has_news.notify_one();
+                (cursor, listed) = (next, listed + keys.len());
+            }
+        }
+        lock(&self.shared.relay).end_of_keys();
+        self.shared.has_news.notify_one();
+        self.until(|relay| relay.filling() == Filling::No).await;
+        let big_left_out = lock(&self.shared.relay).big_count();
+        let (pair, ms) = (self.session.pair, self.session.keeper.clock.now().since(began_at));
+        info!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = listed, big_left_out, ms, "all keys are copied");
+        Ok(())
+    }
+
+    /// Saves the follower's values that copies will replace.
+    async fn save_differing(&self, both: &mut Both, keys: &[Bytes], is_for_absent: bool) -> Result<(), Halt> {
+        for keys in keys.chunks(HURRIED_KEYS) {
+            let is_replaced = |[own, others]: [&Bytes; 2]| {
+                let may_differ = own != others || others.starts_with(OPAQUE);
+                may_differ && !others.is_empty() && (own.is_empty() || !is_for_absent)
+            };
+            let mut commands = Vec::new();
+            for keys in by_digests(both, keys, is_replaced).await?.chunks(COMPARED_KEYS) {
+                let requests = keys
+                    .iter()
+                    .flat_map(|key| ["DUMP", "PEXPIRETIME"].map(|name| vec![word(name), key.clone()]));
+                let replies = both[1].call(&Vec::from_iter(requests), LONG_LIMIT).await?;
+                commands.extend(keys.iter().zip(replies.chunks(2)).filter_map(|(key, replies)| {
+                    match replies {
+                        [Reply::Bulk(dump), Reply::Integer(at)] => Value::Dump {
+                            dump: dump.clone(),
+                            expires_ms: (*at).max(0).unsigned_abs(),
+                        }
+                        .command(key),
+                        _ => None,
+                    }
+                }));
+            }
+            let Session {
+                keeper, pair, account, ..
+            } = self.session;
+            save(keeper, &pair.sides[1 - self.place].group, commands, account).await;
+        }
+        Ok(())
+    }
+
+    async fn compare(&self, is_hurried: bool) -> Result<(), Halt> {
+        let count = if is_hurried { HURRIED_KEYS } else { COMPARED_KEYS };
+        self.wait_for_turn(0, is_hurried).await;
+        let (mut both, mut suspects) = (self.connect().await?, Vec::new());
+        for side in 0..2 {
+            let mut cursor = Some(word(FIRST_CURSOR));
+            while let Some(from) = cursor {
+                self.until(Relay::is_caught_up).await;
+                let (keys, next) = both[side].scan(&["SCAN"], &from, count).await?;
+                suspects.extend(differing(&mut both, &keys).await?);
+                if suspects.len() >= SUSPECTS_MAX {
+                    self.look_again(&mut both, std::mem::take(&mut suspects)).await?;
+                }
+                self.wait_for_turn(keys.len(), is_hurried).await;
+                cursor = next;
+            }
+        }
+        self.look_again(&mut both, suspects).await
+    }
+
+    async fn wait_for_turn(&self, keys: usize, is_hurried: bool) {
+        if is_hurried {
+            return;
+        }
+        let keeper = self.session.keeper;
+        let turn = {
+            let mut next = lock(&keeper.joined.compares_at);
+            *next = (*next).max(keeper.clock.now()).plus(PAGE_MS.max(keys as Age * KEY_MS));
+            *next
+        };
+        keeper.clock.sleep_until(turn).await;
+    }
+
+    /// Most keys differ because a write is on its way. Those that still do without any write are copied.
+    async fn look_again(&self, both: &mut Both, mut suspects: Vec<Bytes>) -> Result<(), Halt> {
+        if suspects.is_empty() {
+            return Ok(());
+        }
+        suspects.sort();
+        suspects.dedup();
+        lock(&self.shared.relay).watch(suspects.clone());
+        self.shared.has_news.notify_one();
+        tokio::time::sleep(SETTLE).await;
+        let still = differing(both, &suspects).await?;
+        lock(&self.shared.relay).test_stream();
+        self.shared.has_news.notify_one();
+        tokio::time::sleep(SETTLE).await;
+        let defects = lock(&self.shared.relay).repair(still);
+        self.shared.has_news.notify_one();
+        if !defects.is_empty() {
+            let Session {
+                keeper, pair, account, ..
+            } = self.session;
+            error!(target: "cfgserver::keeper", joined = pair.joined, server = pair.server, keys = defects.len(), "keys differed without a reason, copying them");
+            lock(account).differed(&defects, &pair.server, keeper.clock.wall());
+        }
+        Ok(())
+    }
+}
+
+async fn differing(both: &mut Both, keys: &[Bytes]) -> Result<Vec<Bytes>, Halt> {
+    by_digests(both, keys, |[own, other]| own != other).await
+}
+
+/// The keys that count, by their digests on the decider and on the follower. That of an absent key is empty.
+async fn by_digests(both: &mut Both, keys: &[Bytes], counts: impl Fn([&Bytes; 2]) -> bool) -> Result<Vec<Bytes>, Halt> {
+    let keys = Vec::from_iter(keys.iter().filter(|key| !is_own_key(key)).cloned());
+    let [decider, follower] = both;
+    let (own, others) = tokio::try_join!(digests(decider, &keys), digests(follower, &keys))?;
+    let all = keys.into_iter().zip(own.iter().zip(&others));
+    Ok(all
+        .filter(|(_, (own, other))| counts([own, other]))
+        .map(|(key, _)| key)
+        .collect())
+}
+
+async fn digests(primary: &mut Primary, keys: &[Bytes]) -> Result<Vec<Bytes>, Halt> {
+    let first = script_with_limits(DIGEST_SCRIPT);
+    let mut all = Vec::new();
+    // The script ends early when it has worked for long.
+    while all.len() < keys.len() {
+        match primary.ask([&first, &keys[all.len()..]].concat(), LONG_LIMIT).await? {
+            Reply::Array(digests) if !digests.is_empty() => all.extend(bulks(&digests)),
+            _ => return Err(primary.senseless()),
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,196 @@
+//! Publishes the notes of a joined group on its primary, where they become part of the stream. Every keeper of the region does so:
+//! then none are missing while one restarts.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use cfgserver_failover::detection::parse_info;
+use cfgserver_io::{lock, random};
+use cfgserver_leader::planned_work::setting_value;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Age, Facts, Instant, Role};
+use cfgserver_redis::{Link, Pushed, Subscription, Target};
+use cfgserver_relay::{CHANNEL, Noter, Signal, has_expired_events};
+use tracing::warn;
+
+use super::super::Keeper;
+use super::super::kept::Kept;
+use super::primary::REPLY_LIMIT;
+use super::streams::OwnFeed;
+
+const EVENTS: &str = "__keyevent@0__:expired";
+const SETTING: &str = "notify-keyspace-events";
+const RETRY: Duration = Duration::from_millis(200);
+/// Notes that fail for so long are reported: a failover takes some seconds.
+const FAULT_MS: Age = 15_000;
+/// A primary holds notes back while it holds writes.
+const PUBLISH_LIMIT: Duration = Duration::from_secs(10);
+
+/// Takes notes whenever the group is joined, until the task is dropped.
+pub(super) async fn take_notes(keeper: &Keeper, kept: &Kept) {
+    let (mut wanted, mut failed_at) = (kept.wanted.subscribe(), None);
+    while let Ok(group) = wanted
+        .wait_for(|group| group.is_joined)
+        .await
+        .map(|group| group.clone())
+    {
+        let Some(primary) = group.sources.last() else { return };
+        let target = Target::new(*primary, &group.login).with_tls(&keeper.config.tls);
+        let Err(error) = tokio::select! {
+            ended = Box::pin(note(keeper, kept, &target, &mut failed_at)) => ended,
+            _ = wanted.wait_for(|now| !now.is_joined || now.sources.last() != Some(primary) || now.login != group.login) => continue,
+        };
+        let now = keeper.clock.now();
+        if now.since(*failed_at.get_or_insert(now)) >= FAULT_MS {
+            let why = format!("its stream gets no notes for joined pools: {primary}: {error:#}");
+            if lock(&keeper.joined.unnoted)
+                .insert(kept.name.clone(), why.clone())
+                .is_none()
+            {
+                warn!(target: "cfgserver::keeper", group = %kept.name, why, "expiries cannot be told from deletions");
+            }
+            tokio::time::sleep(REPLY_LIMIT).await;
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn ask(link: &mut Link, words: Vec<Bytes>, limit: Duration) -> anyhow::Result<Reply> {
+    match link.call(&[words], limit).await?.pop().context("no reply")? {
+        Reply::Error(why) => bail!("{why}"),
+        reply => Ok(reply),
+    }
+}
+
+/// The id and the last byte of a primary's stream. No command or transaction is open there.
+pub(super) async fn head(link: &mut Link) -> anyhow::Result<(String, u64)> {
+    let info = ask(link, request(["INFO"]), REPLY_LIMIT).await?;
+    let Facts {
+        role,
+        lineage,
+        primary_offset,
+        ..
+    } = parse_info(info.as_text().unwrap_or_default().as_bytes())?;
+    ensure!(role == Role::Primary, "it is no primary");
+    Ok((
+        lineage.context("it shows no replication id")?.replid.to_string(),
+        primary_offset,
+    ))
+}
+
+/// The setting of the primary, unless it has the event `expired`.
+async fn without_events(link: &mut Link) -> anyhow::Result<Option<String>> {
+    let reply = ask(link, request(["CONFIG", "GET", SETTING]), REPLY_LIMIT).await?;
+    let events = setting_value(&reply).context("it does not show its settings")?;
+    Ok((!has_expired_events(events)).then(|| events.to_string()))
+}
+
+/// Waits for a message or a reply, and hands the events before it to the noter.
+async fn events_until(
+    events: &mut Subscription,
+    mut noter: Option<&mut Noter>,
+    is_last: impl Fn(&Pushed) -> bool,
+) -> anyhow::Result<()> {
+    let reading = async {
+        loop {
+            match (events.next().await?, &mut noter) {
+                (pushed, _) if is_last(&pushed) => return Ok(()),
+                (pushed, Some(noter)) => take_event(noter, &pushed)?,
+                (_, None) => {}
+            }
+        }
+    };
+    tokio::time::timeout(PUBLISH_LIMIT, reading).await.context("no reply")?
+}
+
+fn take_event(noter: &mut Noter, pushed: &Pushed) -> anyhow::Result<()> {
+    if let Pushed::Message { channel, text } = pushed {
+        ensure!(
+            channel != EVENTS || noter.take_expired(text),
+            "its stream does not arrive"
+        );
+    }
+    Ok(())
+}
+
+async fn note(
+    keeper: &Keeper,
+    kept: &Kept,
+    target: &Target,
+    failed_at: &mut Option<Instant>,
+) -> anyhow::Result<Infallible> {
+    ensure!(kept.is_receiving(), "its stream does not arrive");
+    let mut link = Link::connect_for_data(target, REPLY_LIMIT).await?;
+    let (id, byte) = head(&mut link).await?;
+    let mut feed = OwnFeed::behind(kept, &id, byte).context("the keeper has another history")?;
+    if let Some(events) = without_events(&mut link).await? {
+        ask(
+            &mut link,
+            request(["CONFIG", "SET", SETTING, &format!("{events}Ex")]),
+            REPLY_LIMIT,
+        )
+        .await?;
+    }
+    let mut events = Subscription::new(Link::connect_for_data(target, REPLY_LIMIT).await?);
+    events.change("SUBSCRIBE", EVENTS);
+    events.change("SUBSCRIBE", CHANNEL);
+    events.ping();
+    events_until(&mut events, None, |pushed| *pushed == Pushed::Pong).await?;
+    // Events and the stream both have this message: from there on they show the same expiries.
+    let beginning = Bytes::from(format!("b{}", random::hex::<8>()?));
+    let is_beginning = |words: &[Bytes]| words.last() == Some(&beginning);
+    ask(
+        &mut link,
+        [&request(["PUBLISH", CHANNEL])[..], std::slice::from_ref(&beginning)].concat(),
+        PUBLISH_LIMIT,
+    )
+    .await?;
+    events_until(
+        &mut events,
+        None,
+        |pushed| matches!(pushed, Pushed::Message { text, .. } if *text == beginning),
+    )
+    .await?;
+    events.change("UNSUBSCRIBE", CHANNEL);
+    let mut noter: Option<Noter> = None;
+    loop {
+        let due_ms = noter.as_ref().and_then(|noter| noter.due_in_ms(keeper.clock.wall().0));
+        if let (Some(0), Some(noter)) = (due_ms, &mut noter) {
+            publish(noter, &mut link, &mut events).await?;
+            if failed_at.take().is_some() {
+                lock(&keeper.joined.unnoted).remove(&kept.name);
+            }
+            continue;
+        }
+        tokio::select! {
+            biased;
+            parts = feed.receive() => {
+                let now_ms = keeper.clock.wall().0;
+                feed.take(&parts.context("the keeper has another history")?, |command| match &mut noter {
+                    Some(noter) if command.database == Some(0) => noter.take(&command.words, command.end, now_ms),
+                    Some(_) => {}
+                    None => noter = is_beginning(&command.words).then(|| Noter::new(command.end)),
+                })?;
+            }
+            pushed = events.next(), if noter.is_some() => noter.as_mut().map_or(Ok(()), |noter| take_event(noter, &pushed?))?,
+            () = tokio::time::sleep(Duration::from_millis(due_ms.unwrap_or(0))), if due_ms.is_some() => {}
+        }
+    }
+}
+
+async fn publish(noter: &mut Noter, link: &mut Link, events: &mut Subscription) -> anyhow::Result<()> {
+    if noter.needs_events() {
+        events.ping();
+        let (arrived, setting) = tokio::join!(
+            events_until(events, Some(noter), |pushed| *pushed == Pushed::Pong),
+            without_events(link)
+        );
+        arrived?;
+        // An expiry would pass for a client's deletion.
+        ensure!(setting?.is_none(), "{SETTING} has lost E or x");
+    }
+    ask(link, Signal::Note(noter.note()).command(), PUBLISH_LIMIT).await?;
+    Ok(())
+}

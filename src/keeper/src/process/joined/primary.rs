@@ -1,0 +1,103 @@
+//! Requests to the primary of one side.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_io::tls::Tls;
+use cfgserver_model::Address;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_redis::{Link, Target};
+use cfgserver_relay::MARK_PREFIX;
+use cfgserver_state::keepers::Pair;
+
+use super::Halt;
+
+/// Time limit for connecting and for each reply.
+pub(super) const REPLY_LIMIT: Duration = Duration::from_secs(3);
+/// The same for replies with many keys.
+pub(super) const LONG_LIMIT: Duration = Duration::from_secs(30);
+
+pub(super) struct Primary {
+    pub(super) address: Address,
+    pub(super) link: Link,
+    /// The name of its mark.
+    pub(super) mark: Bytes,
+}
+
+pub(super) fn word(text: impl ToString) -> Bytes {
+    text.to_string().into()
+}
+
+impl Primary {
+    pub(super) async fn connect(pair: &Pair, side: usize, tls: &Tls) -> Result<Self, Halt> {
+        let address = pair.sides[side].primary;
+        let target = Target::new(address, &pair.sides[side].login).with_tls(tls);
+        let link = Link::connect_for_data(&target, REPLY_LIMIT)
+            .await
+            .map_err(Halt::of(address))?;
+        let mark = word(format_args!("{MARK_PREFIX}{}", pair.sides[1 - side].group));
+        Ok(Self { address, link, mark })
+    }
+
+    /// The replies to requests, none of which may be refused.
+    pub(super) async fn call(&mut self, requests: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Reply>, Halt> {
+        let replies = self.link.call(requests, limit).await.map_err(Halt::of(self.address))?;
+        replies.into_iter().map(|reply| self.accepted(reply)).collect()
+    }
+
+    pub(super) async fn ask(&mut self, request: Vec<Bytes>, limit: Duration) -> Result<Reply, Halt> {
+        self.call(&[request], limit)
+            .await?
+            .pop()
+            .ok_or_else(|| self.senseless())
+    }
+
+    pub(super) fn accepted(&self, reply: Reply) -> Result<Reply, Halt> {
+        match reply {
+            Reply::Error(why) if why.starts_with("GAP") => {
+                Err(Halt::Again("a side has lost its mark, or has that of another relay"))
+            }
+            Reply::Error(why) if why.starts_with("LATE") => Err(Halt::Again("writes were held up on their way")),
+            Reply::Error(why) if why.starts_with("NOSCRIPT") => {
+                Err(Halt::Again("an instance has forgotten its scripts"))
+            }
+            Reply::Error(why) => Err(Halt::Fault(format!("{}: {why}", self.address))),
+            reply => Ok(reply),
+        }
+    }
+
+    pub(super) fn senseless(&self) -> Halt {
+        Halt::Fault(format!("{}: its reply makes no sense", self.address))
+    }
+
+    /// One page of `SCAN` or `SSCAN`, and the next cursor unless it is the last one.
+    pub(super) async fn scan(
+        &mut self,
+        command: &[&str],
+        cursor: &Bytes,
+        count: usize,
+    ) -> Result<(Vec<Bytes>, Option<Bytes>), Halt> {
+        let mut words = Vec::from_iter(command.iter().map(word));
+        words.push(cursor.clone());
+        words.extend(request(["COUNT", &count.to_string()]));
+        match self.ask(words, LONG_LIMIT).await? {
+            Reply::Array(parts) => match parts.as_slice() {
+                [Reply::Bulk(next), Reply::Array(keys)] => {
+                    Ok((bulks(keys), Some(next.clone()).filter(|next| next != FIRST_CURSOR)))
+                }
+                _ => Err(self.senseless()),
+            },
+            _ => Err(self.senseless()),
+        }
+    }
+}
+
+pub(super) const FIRST_CURSOR: &str = "0";
+
+pub(super) fn bulks(replies: &[Reply]) -> Vec<Bytes> {
+    let bulk = |reply: &Reply| match reply {
+        Reply::Bulk(bytes) => Some(bytes.clone()),
+        _ => None,
+    };
+    replies.iter().filter_map(bulk).collect()
+}

@@ -1,0 +1,401 @@
+//! Histories that the keeper does not need any more. They may have writes that nobody else has: a former primary that is gone, or
+//! was restarted, has lost them.
+//!
+//! ```text
+//! orders/                      the history of the group
+//! orders.1700000000000.left/   what it had until then, or what the present primary does not have
+//! lost.writes/                 the writes in it that a switch has lost, as commands
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use bytes::BytesMut;
+use cfgserver_io::lock;
+use cfgserver_model::{Age, GroupName, LossCount, Revision, Timestamp};
+use cfgserver_redis::{
+    Answers, CommandReader, DeletedKey, KeyLives, StreamCommand, Target, WriteTally, ask_about_deletions, last_selected,
+};
+use cfgserver_state::keepers::{Extent, KeptLoss, LeftBehind};
+use tokio::runtime::Handle;
+use tracing::{info, warn};
+
+use super::log::{self, Log};
+use super::{Keeper, folder_of};
+
+/// No name of a group becomes a folder with a dot.
+const LEFT: &str = "left";
+const DRAFT: &str = "draft";
+const SAVED: &str = "lost.writes";
+const SAVED_BYTES_MAX: u64 = 1 << 30;
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The keeper hears of a switch before or after it leaves the history.
+const LOOKS: u32 = 60;
+/// How far before its end a history is left, so that the selected database is found.
+pub(super) const BEFORE_BYTES: u64 = 16 << 20;
+/// So far before the fork the selected database is searched, if it is not nearer.
+const SEARCHED_BYTES: [u64; 3] = [1 << 20, 16 << 20, 64 << 20];
+
+/// Longest time for asking the present primary about deleted keys.
+const ASK_LIMIT: Duration = Duration::from_secs(10);
+
+/// Finds out which of the keys that the former primary of a group has deleted had only expired.
+type Ask<'a> = &'a dyn Fn(&LeftBehind, &[DeletedKey]) -> Answers;
+
+/// A history that was left.
+pub(super) struct Left {
+    /// The folder that it was in.
+    folder: String,
+    pub(super) at: Timestamp,
+    pub(super) path: PathBuf,
+}
+
+fn beside(folder: &Path, ending: &str) -> PathBuf {
+    let mut name = folder.as_os_str().to_owned();
+    name.push(format!(".{ending}"));
+    name.into()
+}
+
+/// Where a part of the history in this folder is written, until it is complete.
+pub(super) fn draft_of(folder: &Path) -> PathBuf {
+    beside(folder, DRAFT)
+}
+
+/// A part of the history in `folder` is complete.
+pub(super) fn finish(draft: &Path, folder: &Path, now: Timestamp) -> io::Result<()> {
+    fs::rename(draft, beside(folder, &format!("{}.{LEFT}", now.0)))
+}
+
+/// Leaves the whole history in this folder.
+pub(super) fn leave(folder: &Path, now: Timestamp) -> io::Result<()> {
+    match finish(folder, folder, now) {
+        // Nothing has arrived since it began.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        left => left,
+    }
+}
+
+/// Leaves the histories that an earlier process of this keeper had of other groups than these. Blocks.
+pub(super) fn leave_others(dir: &Path, groups: &BTreeSet<String>, now: Timestamp) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let is_other = !name.contains('.') && !groups.contains(&name);
+        // There may be folders that are not the keeper's.
+        if is_other && log::is_in(&entry.path()) {
+            leave(&entry.path(), now)?;
+        }
+        // It was not complete when that process ended.
+        if name.ends_with(DRAFT) && log::is_in(&entry.path()) {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// All that was left, the oldest first.
+pub(super) fn list(dir: &Path) -> io::Result<Vec<Left>> {
+    let mut all = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
+        let parts: Vec<&str> = name.iter().flat_map(|name| name.split('.')).collect();
+        if let [folder, at, LEFT] = parts.as_slice()
+            && let Ok(at) = at.parse()
+            && log::is_in(&path)
+        {
+            let folder = (*folder).to_owned();
+            let at = Timestamp(at);
+            all.push(Left { folder, at, path });
+        }
+    }
+    all.sort_by_key(|left| left.at);
+    Ok(all)
+}
+
+impl Left {
+    pub(super) fn bytes(&self) -> u64 {
+        let files = fs::read_dir(&self.path).into_iter().flatten();
+        files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum()
+    }
+}
+
+/// Looks for what the nodes ask about, until the task is dropped.
+pub(super) async fn look(keeper: Arc<Keeper>) {
+    let mut looks: BTreeMap<(GroupName, Revision), u32> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let Some(wanted) = keeper.wanted.borrow().clone() else {
+            continue;
+        };
+        let asked = &wanted.left;
+        let is_asked = |name: &GroupName, switch| asked.get(name).is_some_and(|left| left.switch == switch);
+        looks.retain(|(name, switch), _| is_asked(name, *switch));
+        lock(&keeper.lost).retain(|name, lost| is_asked(name, lost.switch));
+        let mut open: BTreeMap<GroupName, LeftBehind> = BTreeMap::new();
+        for (name, left) in asked {
+            let looked = looks.entry((name.clone(), left.switch)).or_default();
+            if *looked < LOOKS && !lock(&keeper.lost).contains_key(name) {
+                *looked += 1;
+                open.insert(name.clone(), left.clone());
+            }
+        }
+        if open.is_empty() {
+            continue;
+        }
+        let (dir, now) = (keeper.config.dir.clone(), keeper.clock.wall());
+        let (runtime, tls) = (Handle::current(), keeper.config.tls.clone());
+        let saving = tokio::task::spawn_blocking(move || {
+            let ask = |left: &LeftBehind, keys: &[DeletedKey]| match &left.successor {
+                Some((primary, login)) => {
+                    let primary = Target::new(*primary, login).with_tls(&tls);
+                    runtime.block_on(ask_about_deletions(&primary, &left.fork, keys, ASK_LIMIT))
+                }
+                None => Answers::unknown(),
+            };
+            save(&dir, &open, &ask, now)
+        });
+        match saving.await {
+            Ok(Ok(found)) => {
+                for (name, lost) in &found {
+                    let (writes, file) = (lost.count.writes, &lost.file);
+                    info!(target: "cfgserver::keeper", group = %name, writes, file, "saved what a switch has lost");
+                }
+                lock(&keeper.lost).extend(found);
+            }
+            Ok(Err(error)) => {
+                warn!(target: "cfgserver::keeper", %error, "what switches have lost cannot be saved");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Saves what is behind the forks in histories that were left. Blocks.
+fn save(
+    dir: &Path,
+    asked: &BTreeMap<GroupName, LeftBehind>,
+    ask: Ask<'_>,
+    now: Timestamp,
+) -> io::Result<Vec<(GroupName, KeptLoss)>> {
+    let mut all: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+    for left in list(dir)? {
+        all.entry(left.folder).or_default().push(left.path);
+    }
+    let mut found = Vec::new();
+    for (name, left) in asked {
+        for place in all.get(&folder_of(name)).into_iter().flatten().rev() {
+            match save_from(dir, place, (name, left), ask, now) {
+                Ok(Some(lost)) => {
+                    found.push((name.clone(), lost));
+                    break;
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(target: "cfgserver::keeper", group = %name, %error, "what a switch has lost cannot be saved");
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// `None`: this is another history, or nothing was written behind the fork.
+fn save_from(
+    dir: &Path,
+    place: &Path,
+    (name, left): (&GroupName, &LeftBehind),
+    ask: Ask<'_>,
+    now: Timestamp,
+) -> io::Result<Option<KeptLoss>> {
+    let (mut log, extent) = Log::open(place, now)?;
+    let first = left.fork.first;
+    let is_it = |id: &str| id == &*left.fork.replid;
+    let extent = extent.filter(|has| is_it(&has.ids.id) && (has.first..has.next).contains(&first));
+    let Some(extent) = extent else { return Ok(None) };
+    let folder = dir.join(SAVED);
+    DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+    let file = folder.join(format!("{}.{}.resp", folder_of(name), left.switch));
+    let ask = |keys: &[DeletedKey]| ask(left, keys);
+    let count = write(&mut log, &extent, first, (&file, now), &ask)?;
+    if count.writes == 0 {
+        fs::remove_file(file)?;
+        return Ok(None);
+    }
+    Ok(Some(KeptLoss {
+        switch: left.switch,
+        count,
+        file: file.display().to_string(),
+    }))
+}
+
+/// Writes the commands from the offset `first` on to a file.
+fn write(
+    log: &mut Log,
+    extent: &Extent,
+    first: u64,
+    (path, now): (&Path, Timestamp),
+    ask: &dyn Fn(&[DeletedKey]) -> Answers,
+) -> io::Result<LossCount> {
+    let database = selected(log, extent, first)?.or_else(|| ask(&[]).only_database);
+    let mut lives = KeyLives::new(now);
+    for command in commands(log, extent, first, database) {
+        lives.follow(&command);
+    }
+    let answers = ask(lives.questions());
+    let mut tally = WriteTally::new(lives.again(answers));
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)?;
+    for command in commands(log, extent, first, database) {
+        if let Some(part) = tally.add(&command) {
+            file.write_all(&part)?;
+        }
+    }
+    let (count, last) = tally.finish();
+    file.write_all(&last)?;
+    Ok(LossCount {
+        at_least: true,
+        ..count
+    })
+}
+
+/// The commands from the offset `first` on. What cannot be read ends them: those before it are whole.
+fn commands(log: &mut Log, extent: &Extent, first: u64, database: Option<u32>) -> impl Iterator<Item = StreamCommand> {
+    let (mut next, mut input) = (first, BytesMut::new());
+    let mut reader = CommandReader::new(first, database);
+    std::iter::from_fn(move || {
+        let mut read = || -> anyhow::Result<Option<StreamCommand>> {
+            loop {
+                let command = reader.read(&mut input)?;
+                if command.is_some() || next >= extent.next {
+                    return Ok(command);
+                }
+                let bytes = log.read(next)?;
+                next += bytes.len() as u64;
+                input.extend_from_slice(&bytes);
+            }
+        };
+        read().unwrap_or_else(|error| {
+            warn!(target: "cfgserver::keeper", %error, next, "what follows of a lost history cannot be read");
+            None
+        })
+    })
+}
+
+/// The database that is selected at an offset, if the history says so.
+fn selected(log: &mut Log, extent: &Extent, first: u64) -> io::Result<Option<u32>> {
+    for searched in SEARCHED_BYTES {
+        let begin = extent.first.max(first.saturating_sub(searched));
+        let (mut next, mut before) = (begin, Vec::new());
+        while next < first {
+            let bytes = log.read(next)?;
+            next += bytes.len() as u64;
+            before.extend_from_slice(&bytes);
+        }
+        before.truncate((first - begin) as usize);
+        let database = last_selected(&before);
+        if database.is_some() || begin == extent.first {
+            return Ok(database);
+        }
+    }
+    Ok(None)
+}
+
+/// Removes saved writes that are older than `keep_ms`, and the oldest if there are too many. Blocks.
+pub(super) fn expire_saved(dir: &Path, now: Timestamp, keep_ms: Age) -> io::Result<()> {
+    let files = match fs::read_dir(dir.join(SAVED)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        files => files?,
+    };
+    let mut all: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
+    for file in files {
+        let file = file?;
+        let facts = file.metadata()?;
+        all.push((facts.modified()?, facts.len(), file.path()));
+    }
+    all.sort();
+    let mut bytes: u64 = all.iter().map(|(_, bytes, _)| bytes).sum();
+    let oldest = SystemTime::UNIX_EPOCH + Duration::from_millis(now.0.saturating_sub(keep_ms));
+    for (at, own, path) in all {
+        if at >= oldest && bytes <= SAVED_BYTES_MAX {
+            break;
+        }
+        bytes -= own;
+        fs::remove_file(path)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use bytes::Bytes;
+    use cfgserver_model::Fork;
+    use cfgserver_model::resp::encode_request;
+    use cfgserver_state::keepers::Ids;
+
+    use super::*;
+
+    const NOW: Timestamp = Timestamp(1_000);
+
+    fn stream(commands: &[&str]) -> Bytes {
+        let mut bytes = BytesMut::new();
+        for command in commands {
+            encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
+        }
+        bytes.freeze()
+    }
+
+    #[test]
+    fn writes_behind_the_fork_are_saved_and_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        let name = GroupName::new("orders").unwrap();
+        let folder = dir.path().join("orders");
+        let (shared, lost) = (
+            stream(&["SELECT 3", "SET a 1"]),
+            stream(&["SET a 2", "PING", "SET b 2", "DEL a"]),
+        );
+        let first = 101 + shared.len() as u64;
+        // The last command has not arrived whole.
+        let lost = lost.slice(..lost.len() - 2);
+        let (mut log, _) = Log::open(&folder, NOW).unwrap();
+        log.write(&Ids::new("a"), (101, 101), &[shared, lost], NOW).unwrap();
+        fs::create_dir(dir.path().join("lost+found")).unwrap();
+        leave_others(dir.path(), &BTreeSet::new(), NOW).unwrap();
+        assert!(dir.path().join("lost+found").is_dir() && !folder.exists());
+        let left = |replid: &str, first| LeftBehind {
+            switch: 7,
+            fork: Fork {
+                replid: replid.into(),
+                first,
+            },
+            successor: None,
+        };
+        let save = |left: LeftBehind| {
+            let by_clients = |_: &LeftBehind, keys: &[DeletedKey]| Answers::all_by_clients(keys);
+            let found = save(dir.path(), &[(name.clone(), left)].into(), &by_clients, NOW).unwrap();
+            found.into_iter().next().map(|(_, lost)| lost)
+        };
+        assert_eq!(save(left("b", first)), None, "another history");
+        assert_eq!(save(left("a", 100)), None, "a part is missing");
+        let found = save(left("a", first)).unwrap();
+        assert_eq!((found.count.writes, found.count.keys), (2, 2));
+        let saved = fs::read(&found.file).unwrap();
+        assert_eq!(saved, stream(&["SELECT 3", "SET a 2", "SET b 2"]));
+
+        let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64);
+        expire_saved(dir.path(), now, 60_000).unwrap();
+        assert!(Path::new(&found.file).exists());
+        expire_saved(dir.path(), Timestamp(now.0 + 61_000), 60_000).unwrap();
+        assert!(!Path::new(&found.file).exists());
+    }
+}

@@ -1,0 +1,358 @@
+//! The log of one group on disk: its history, in files of some megabytes.
+//!
+//! ```text
+//! history.json           the ids of the history
+//! 00000000000000000101   the bytes from offset 101 on, in blocks: offset, length, checksum, bytes
+//! 00000000000067108965   the next ones
+//! ```
+//!
+//! A file ends where a block is damaged. What is behind it counts as lost, and is asked for again: the log never has a hole.
+//! All methods block.
+
+use std::collections::VecDeque;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use cfgserver_model::{Age, Timestamp};
+use cfgserver_state::keepers::{Extent, Ids};
+
+const IDS: &str = "history.json";
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// A file is not continued when it is older, so that old bytes can go.
+const FILE_MS_MAX: Age = 4 * 3_600_000;
+const HEADER_BYTES: usize = 16;
+const BLOCK_BYTES_MAX: usize = 256 << 10;
+/// The place of a block is remembered after so many bytes.
+const MARK_EVERY_BYTES: u64 = 1 << 20;
+
+/// Whether there is a history in this folder.
+pub(super) fn is_in(folder: &Path) -> bool {
+    folder.join(IDS).is_file()
+}
+
+#[derive(Debug)]
+pub(super) struct Log {
+    folder: PathBuf,
+    files: VecDeque<LogFile>,
+    ids: Ids,
+    /// The offset behind the last block: what is written there follows without a look at the file.
+    next: u64,
+    /// Where the last reader stopped: its next read begins there.
+    read_to: Option<Place>,
+}
+
+#[derive(Debug)]
+struct LogFile {
+    first: u64,
+    bytes: u64,
+    begun_at: Timestamp,
+    /// Blocks and their places, in order.
+    marks: Vec<(u64, u64)>,
+}
+
+/// The place of a block.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    file: u64,
+    offset: u64,
+    position: u64,
+}
+
+impl Log {
+    /// Opens the log in a folder, and creates it if necessary. The second value is the history in it.
+    pub(super) fn open(folder: &Path, now: Timestamp) -> io::Result<(Self, Option<Extent>)> {
+        fs::create_dir_all(folder)?;
+        let ids = match fs::read(folder.join(IDS)) {
+            Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ids::default(),
+            Err(error) => return Err(error),
+        };
+        let mut log = Self {
+            folder: folder.to_owned(),
+            files: VecDeque::new(),
+            ids,
+            next: 0,
+            read_to: None,
+        };
+        let mut names: Vec<u64> = Vec::new();
+        for entry in fs::read_dir(folder)? {
+            names.extend(entry?.file_name().to_str().and_then(|name| name.parse::<u64>().ok()));
+        }
+        names.sort_unstable();
+        for first in names {
+            let bytes = fs::metadata(log.path(first))?.len();
+            log.files.push_back(LogFile {
+                first,
+                bytes,
+                begun_at: now,
+                marks: Vec::new(),
+            });
+        }
+        let Some(last) = log.files.back().map(|file| file.first) else {
+            return Ok((log, None));
+        };
+        let next = log.repair(last)?;
+        log.next = next;
+        let first = log.files.front().map_or(next, |file| file.first);
+        let ids = log.ids.clone();
+        let known = (!ids.id.is_empty()).then_some(Extent { ids, first, next });
+        if known.is_none() {
+            log.clear()?;
+        }
+        Ok((log, known))
+    }
+
+    fn path(&self, first: u64) -> PathBuf {
+        self.folder.join(format!("{first:020}"))
+    }
+
+    /// Cuts the newest file off behind its last good block. Returns the next offset.
+    fn repair(&mut self, first: u64) -> io::Result<u64> {
+        let mut file = File::open(self.path(first))?;
+        let (mut offset, mut position) = (first, 0);
+        while let Some(block) = read_block(&mut file, offset)? {
+            offset += block.len() as u64;
+            position += (HEADER_BYTES + block.len()) as u64;
+        }
+        self.shorten(position)?;
+        Ok(offset)
+    }
+
+    /// Cuts the newest file off at this position.
+    fn shorten(&mut self, position: u64) -> io::Result<()> {
+        let Some(path) = self.files.back().map(|file| self.path(file.first)) else {
+            return Ok(());
+        };
+        OpenOptions::new().write(true).open(path)?.set_len(position)?;
+        if let Some(newest) = self.files.back_mut() {
+            newest.bytes = position;
+            newest.marks.retain(|(_, at)| *at < position);
+        }
+        Ok(())
+    }
+
+    /// Bytes on disk.
+    pub(super) fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.bytes).sum()
+    }
+
+    /// Writes the bytes from the offset `from` on, which replace what is there. `first` is the first offset of the history:
+    /// nothing before it belongs to it.
+    pub(super) fn write(
+        &mut self,
+        ids: &Ids,
+        (first, from): (u64, u64),
+        parts: &[Bytes],
+        now: Timestamp,
+    ) -> io::Result<u64> {
+        if self.files.iter().all(|file| file.first > from) || first == from {
+            self.clear()?;
+        } else if from != self.next {
+            self.cut(from)?;
+        }
+        self.next = from;
+        if self.ids != *ids {
+            let draft = self.folder.join("history.new");
+            fs::write(&draft, serde_json::to_vec(ids)?)?;
+            fs::rename(draft, self.folder.join(IDS))?;
+            self.ids = ids.clone();
+        }
+        let mut parts = parts.iter().flat_map(|part| part.chunks(BLOCK_BYTES_MAX)).peekable();
+        while parts.peek().is_some() {
+            let is_full = |file: &LogFile| {
+                let is_old = now.0.saturating_sub(file.begun_at.0) >= FILE_MS_MAX;
+                file.bytes >= FILE_BYTES_MAX || (is_old && file.bytes > 0)
+            };
+            if self.files.back().is_none_or(is_full) {
+                self.files.push_back(LogFile {
+                    first: self.next,
+                    bytes: 0,
+                    begun_at: now,
+                    marks: Vec::new(),
+                });
+            }
+            let mut block = Vec::new();
+            while let Some(part) = parts.next_if(|part| block.len() + part.len() <= BLOCK_BYTES_MAX) {
+                block.extend_from_slice(part);
+            }
+            self.write_block(self.next, &block)?;
+            self.next += block.len() as u64;
+        }
+        Ok(self.next)
+    }
+
+    fn write_block(&mut self, offset: u64, block: &[u8]) -> io::Result<()> {
+        let Some(first) = self.files.back().map(|file| file.first) else {
+            return Ok(());
+        };
+        let mut file = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(self.path(first))?;
+        let written = file.write_all(&[&header(offset, block), block].concat());
+        let Some(known) = self.files.back_mut() else {
+            return Ok(());
+        };
+        if let Err(error) = written {
+            // Half a block would hide the next ones.
+            file.set_len(known.bytes)?;
+            return Err(error);
+        }
+        if known
+            .marks
+            .last()
+            .is_none_or(|(_, at)| known.bytes - at >= MARK_EVERY_BYTES)
+        {
+            known.marks.push((offset, known.bytes));
+        }
+        known.bytes += (HEADER_BYTES + block.len()) as u64;
+        Ok(())
+    }
+
+    /// Removes everything.
+    pub(super) fn clear(&mut self) -> io::Result<()> {
+        self.read_to = None;
+        while let Some(file) = self.files.front() {
+            remove(&self.path(file.first))?;
+            self.files.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Removes the bytes from this offset on.
+    fn cut(&mut self, next: u64) -> io::Result<()> {
+        while let Some(file) = self.files.back().filter(|file| file.first >= next) {
+            remove(&self.path(file.first))?;
+            self.files.pop_back();
+        }
+        let Some((place, mut file)) = self.find(next)? else {
+            return Ok(());
+        };
+        // It begins before the cut, or exactly there: then nothing is to be cut unless there is more.
+        let Some(block) = read_block(&mut file, place.offset)? else {
+            return Ok(());
+        };
+        self.read_to = None;
+        self.shorten(place.position)?;
+        let kept = (next - place.offset) as usize;
+        if kept > 0 {
+            self.write_block(place.offset, &block[..kept.min(block.len())])?;
+        }
+        Ok(())
+    }
+
+    /// The place of the block with this offset, or of the end of its file, and the file from there on; `None` if no file has it.
+    fn find(&self, offset: u64) -> io::Result<Option<(Place, File)>> {
+        let index = self.files.partition_point(|file| file.first <= offset);
+        let Some(known) = index.checked_sub(1).map(|index| &self.files[index]) else {
+            return Ok(None);
+        };
+        let near = known.marks.partition_point(|(at, _)| *at <= offset);
+        let (at, position) = near.checked_sub(1).map_or((known.first, 0), |near| known.marks[near]);
+        let is_nearer = |read_to: &Place| read_to.file == known.first && (at..=offset).contains(&read_to.offset);
+        let mut place = self.read_to.filter(is_nearer).unwrap_or(Place {
+            file: known.first,
+            offset: at,
+            position,
+        });
+        let mut file = File::open(self.path(place.file))?;
+        file.seek(SeekFrom::Start(place.position))?;
+        while place.position < known.bytes {
+            let mut header = [0; HEADER_BYTES];
+            file.read_exact(&mut header)?;
+            let length = length(&header) as u64;
+            if place.offset + length > offset {
+                break;
+            }
+            place.offset += length;
+            place.position += HEADER_BYTES as u64 + length;
+            file.seek(SeekFrom::Start(place.position))?;
+        }
+        file.seek(SeekFrom::Start(place.position))?;
+        Ok(Some((place, file)))
+    }
+
+    /// Some of the bytes from this offset on. An error: they are not there, or damaged.
+    pub(super) fn read(&mut self, offset: u64) -> io::Result<Vec<u8>> {
+        let lost = || io::Error::new(io::ErrorKind::InvalidData, "a block is damaged or missing");
+        let (mut place, mut file) = self.find(offset)?.ok_or_else(lost)?;
+        let mut found = Vec::new();
+        while found.len() < BLOCK_BYTES_MAX {
+            let Some(block) = read_block(&mut file, place.offset)? else {
+                break;
+            };
+            let skipped = offset.saturating_sub(place.offset) as usize;
+            found.extend_from_slice(block.get(skipped..).unwrap_or_default());
+            place.offset += block.len() as u64;
+            place.position += (HEADER_BYTES + block.len()) as u64;
+        }
+        if found.is_empty() {
+            return Err(lost());
+        }
+        self.read_to = Some(place);
+        Ok(found)
+    }
+
+    /// Removes the oldest file, unless it is the only one. Returns the first offset that is left.
+    pub(super) fn remove_oldest(&mut self) -> io::Result<Option<u64>> {
+        if self.files.len() < 2 {
+            return Ok(None);
+        }
+        if let Some(file) = self.files.pop_front() {
+            remove(&self.path(file.first))?;
+        }
+        Ok(self.files.front().map(|file| file.first))
+    }
+
+    /// When the newest bytes of the oldest file were written, if there is another one.
+    pub(super) fn oldest(&self) -> Option<Timestamp> {
+        self.files.get(1).map(|file| file.begun_at)
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn header(offset: u64, block: &[u8]) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[..8].copy_from_slice(&offset.to_le_bytes());
+    header[8..12].copy_from_slice(&(block.len() as u32).to_le_bytes());
+    let sum = crc32c::crc32c_append(crc32c::crc32c(&header[..12]), block);
+    header[12..].copy_from_slice(&sum.to_le_bytes());
+    header
+}
+
+fn length(header: &[u8; HEADER_BYTES]) -> u32 {
+    u32::from_le_bytes([header[8], header[9], header[10], header[11]])
+}
+
+/// The next block, if it begins at this offset and is whole.
+fn read_block(file: &mut File, offset: u64) -> io::Result<Option<Vec<u8>>> {
+    let mut found = [0; HEADER_BYTES];
+    match file.read_exact(&mut found) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        read => read?,
+    }
+    let length = length(&found) as usize;
+    if length > BLOCK_BYTES_MAX {
+        return Ok(None);
+    }
+    let mut block = vec![0; length];
+    match file.read_exact(&mut block) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        read => read?,
+    }
+    Ok((header(offset, &block) == found).then_some(block))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

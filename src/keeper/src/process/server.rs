@@ -1,0 +1,396 @@
+//! The primary side: replicas connect to a keeper as to the primary of their group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_io::lock;
+use cfgserver_io::net::{Listener, Stream};
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::Address;
+use cfgserver_model::resp::{Decoder, Limits, Protocol, Reply, Request, encode};
+use cfgserver_redis::{ResyncError, StreamLink};
+use cfgserver_state::keepers::Offer;
+use tokio::io::{AsyncWriteExt, BufWriter};
+use tokio::sync::Notify;
+use tracing::{info, warn};
+
+use super::kept::Kept;
+use super::{Keeper, copy, source};
+
+/// With this option of `REPLCONF`, a relay of joined pools names the group whose stream it wants.
+pub(super) const RELAY_OPTION: &str = "relay-of";
+/// Longest time without a byte from a replica. It acknowledges each second.
+const SILENCE: Duration = Duration::from_secs(60);
+/// How long a replica waits that is ahead of the keeper.
+const CATCH_UP_LOOK: Duration = Duration::from_millis(5);
+const CATCH_UP_LOOKS: usize = 200;
+/// A replica that lacks so much was away for long. Others behind it have lost their link to it as well: they try again each second,
+/// and find only the newest megabyte in its memory. So they get the time to come back before it goes on.
+const AWAY_BYTES: u64 = 256 << 10;
+const COME_BACK: Duration = Duration::from_secs(2);
+/// Small parts are sent together.
+const TOGETHER_BYTES: usize = 16 << 10;
+const LIMITS: Limits = Limits {
+    bulk_bytes_max: 1 << 10,
+    elements_max: 64,
+    line_bytes_max: 1 << 10,
+    request_bytes_max: 16 << 10,
+    has_inline: true,
+};
+
+/// What a replica has said of itself.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replica {
+    /// The request with which it has logged in.
+    pub(super) login: Option<Vec<Bytes>>,
+    /// `REPLCONF`: options and their last values.
+    options: BTreeMap<String, String>,
+    /// `REPLCONF capa`, which comes several times.
+    capabilities: BTreeSet<String>,
+}
+
+impl Replica {
+    fn address(&self, peer: SocketAddr) -> Option<Address> {
+        let port = self.options.get("listening-port")?.parse().ok()?;
+        let announced = self.options.get("ip-address").and_then(|ip| ip.parse::<IpAddr>().ok());
+        let ip = announced.unwrap_or(peer.ip()).to_canonical();
+        Some(Address { ip, port })
+    }
+
+    pub(super) fn version(&self) -> Option<&str> {
+        self.options.get("version").map(String::as_str)
+    }
+
+    pub(super) fn capabilities(&self) -> impl Iterator<Item = &str> {
+        self.capabilities.iter().map(String::as_str)
+    }
+}
+
+/// Accepts replicas until the task is dropped.
+pub(super) async fn serve(keeper: Arc<Keeper>, listener: Listener, tasks: Tasks) {
+    loop {
+        let Ok((stream, peer)) = listener.accept().await else {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            continue;
+        };
+        let keeper = keeper.clone();
+        tasks.spawn_until_stopped("replica", async move {
+            if stream.prepare().is_ok() {
+                // The end of a connection is no news: the replica connects again.
+                _ = session(&keeper, stream, peer).await;
+            }
+        });
+    }
+}
+
+async fn session(keeper: &Keeper, mut stream: Stream, peer: SocketAddr) -> std::io::Result<()> {
+    let (mut input, mut decoder) = (BytesMut::new(), Decoder::new(LIMITS));
+    let mut replica = Replica::default();
+    loop {
+        let request = match decoder.decode(&mut input) {
+            Ok(Some(Request(words))) => words,
+            Ok(None) => {
+                let arrived = tokio::time::timeout(SILENCE, stream.receive(&mut input)).await;
+                if arrived.unwrap_or(Ok(0))? == 0 {
+                    return Ok(());
+                }
+                continue;
+            }
+            Err(error) => {
+                let text = format!("ERR Protocol error: {error}");
+                return send(&mut stream, &Reply::error(text)).await;
+            }
+        };
+        let name = request[0].to_ascii_lowercase();
+        let reply = match name.as_slice() {
+            b"ping" => Reply::Simple("PONG".into()),
+            b"auth" => {
+                replica.login = Some(request);
+                Reply::OK
+            }
+            b"replconf" => match configure(&mut replica, &request[1..]) {
+                true => Reply::OK,
+                false => continue,
+            },
+            b"psync" if request.len() >= 3 => {
+                return synchronise(keeper, stream, peer, &replica, &request).await;
+            }
+            b"info" => Reply::bulk(keeper.info()),
+            b"quit" => return send(&mut stream, &Reply::OK).await,
+            _ => Reply::error("ERR This is a keeper of cfgserver. It serves replicas, and INFO"),
+        };
+        send(&mut stream, &reply).await?;
+    }
+}
+
+/// Takes the options of REPLCONF; returns whether the replica expects a reply.
+fn configure(replica: &mut Replica, words: &[Bytes]) -> bool {
+    let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
+    for pair in words.chunks(2) {
+        let name = text(&pair[0]).to_ascii_lowercase();
+        if name == "ack" {
+            return false;
+        }
+        let Some(value) = pair.get(1) else { continue };
+        if name == "capa" {
+            replica.capabilities.insert(text(value).to_ascii_lowercase());
+        } else {
+            replica.options.insert(name, text(value));
+        }
+    }
+    true
+}
+
+async fn send(stream: &mut Stream, reply: &Reply) -> std::io::Result<()> {
+    let mut output = BytesMut::new();
+    encode(reply, Protocol::Resp2, &mut output);
+    stream.write_all(&output).await?;
+    stream.flush().await
+}
+
+/// Refuses PSYNC for now. A replica tries again after this error, and keeps its data. After others it may ask for a copy.
+async fn refuse(stream: &mut Stream, why: &str) -> std::io::Result<()> {
+    send(stream, &Reply::error(format!("NOMASTERLINK {why}"))).await
+}
+
+/// What the history of a group has for a replica.
+struct Offered {
+    offer: Offer,
+    generation: u64,
+    /// The present id of the history.
+    id: String,
+}
+
+async fn find_offer(kept: &Kept, id: &str, offset: Option<u64>) -> Offered {
+    let look = || {
+        let history = kept.history();
+        Offered {
+            offer: offset.map_or(Offer::Nothing, |offset| history.extent().offer(id, offset)),
+            generation: history.generation,
+            id: history.extent().ids.id.clone(),
+        }
+    };
+    let mut offered = look();
+    // The replica has just copied the primary, and is some bytes ahead.
+    for _ in 0..CATCH_UP_LOOKS {
+        if offered.offer != Offer::Ahead {
+            break;
+        }
+        tokio::time::sleep(CATCH_UP_LOOK).await;
+        offered = look();
+    }
+    offered
+}
+
+/// From where on a replica gets the stream.
+pub(super) struct Begin {
+    pub(super) generation: u64,
+    pub(super) from: u64,
+    /// What the history of the keeper lacks comes from an instance.
+    pub(super) earlier: Option<StreamLink>,
+    /// The replica takes nothing behind its copy before it has acknowledged that.
+    pub(super) after_copy: bool,
+    /// Others may have to come back to the replica before.
+    pub(super) pause: Duration,
+}
+
+/// How long a replica waits that asks for the byte `from`.
+fn pause_of(kept: &Kept, from: u64) -> Duration {
+    let group = kept.wanted.borrow();
+    let elsewhere = group
+        .instances
+        .iter()
+        .filter(|address| !group.sources.contains(address));
+    let lacks = kept.history().extent().next.saturating_sub(from);
+    match elsewhere.count() > 1 && lacks > AWAY_BYTES {
+        true => COME_BACK,
+        false => Duration::ZERO,
+    }
+}
+
+/// Answers PSYNC, and passes the stream on until one side ends.
+async fn synchronise(
+    keeper: &Keeper,
+    mut stream: Stream,
+    peer: SocketAddr,
+    replica: &Replica,
+    request: &[Bytes],
+) -> std::io::Result<()> {
+    let text = |word: &Bytes| String::from_utf8_lossy(word).into_owned();
+    let (id, offset) = (text(&request[1]), text(&request[2]).parse::<u64>().ok());
+    if let Some((group, from)) = replica.options.get(RELAY_OPTION).zip(offset) {
+        return serve_relay(keeper, stream, replica, group, (&id, from)).await;
+    }
+    let address = replica.address(peer);
+    let (address, kept) = match keeper.admit(address, replica, &id).await {
+        Ok(admitted) => admitted,
+        Err(why) => {
+            let replica = address.map_or_else(|| peer.to_string(), |address| address.to_string());
+            warn!(target: "cfgserver::keeper", replica, why, "replica refused");
+            return refuse(&mut stream, &why).await;
+        }
+    };
+    if kept.wanted.borrow().login.tls && !stream.is_encrypted() {
+        let why = "its group speaks TLS: set tls-replication yes on the replica";
+        return refuse(&mut stream, why).await;
+    }
+    // FAILOVER: a primary wants this keeper to take its place.
+    if request.len() > 3 {
+        return send(&mut stream, &Reply::error("ERR A keeper cannot be a primary")).await;
+    }
+    let offered = find_offer(&kept, &id, offset).await;
+    let earlier = match (offered.offer, offset) {
+        (Offer::Nothing, Some(offset)) => source::earlier(keeper, &kept, &id, offset).await,
+        _ => None,
+    };
+    let source = kept.source();
+    if source.is_counted {
+        return refuse(&mut stream, "the primary needs all its replicas: follow it itself").await;
+    }
+    let begin = match (offered.offer, offset) {
+        (offer, Some(from)) if offer == Offer::Stream || earlier.is_some() => {
+            let reply = format!("+CONTINUE {}\r\n", offered.id);
+            stream.write_all(reply.as_bytes()).await?;
+            stream.flush().await?;
+            Begin {
+                generation: offered.generation,
+                from,
+                earlier,
+                after_copy: false,
+                pause: pause_of(&kept, from),
+            }
+        }
+        // It may catch up, or learn the new name of its history.
+        _ if source.connected.is_none() => {
+            return refuse(&mut stream, "the keeper receives nothing at the moment").await;
+        }
+        (Offer::Ahead, _) => return refuse(&mut stream, "the keeper has less yet").await,
+        _ => match copy::pass_on(keeper, &kept, address, replica, &mut stream).await {
+            Ok(begin) => begin,
+            Err(why) => {
+                warn!(target: "cfgserver::keeper", group = %kept.name, why, "no copy was passed on");
+                return Ok(());
+            }
+        },
+    };
+    info!(target: "cfgserver::keeper", group = %kept.name, replica = %address, from = begin.from, "passing the stream on");
+    kept.replicas.fetch_add(1, Ordering::Relaxed);
+    let ended = pass_on(&kept, stream, begin).await;
+    kept.replicas.fetch_sub(1, Ordering::Relaxed);
+    ended
+}
+
+/// A relay gets the stream as a replica does, but never a copy, and it acknowledges nothing.
+async fn serve_relay(
+    keeper: &Keeper,
+    mut stream: Stream,
+    replica: &Replica,
+    group: &str,
+    (id, from): (&str, u64),
+) -> std::io::Result<()> {
+    let kept = lock(&keeper.groups)
+        .named(group)
+        .filter(|kept| kept.wanted.borrow().is_joined);
+    let Some(kept) = kept else {
+        return refuse(&mut stream, &format!("it does not follow {group} as a joined group")).await;
+    };
+    if kept.wanted.borrow().login.tls && !stream.is_encrypted() {
+        return refuse(&mut stream, "the group speaks TLS").await;
+    }
+    if let Err(why) = keeper.check(&kept, replica).await {
+        return refuse(&mut stream, &why).await;
+    }
+    let offered = find_offer(&kept, id, Some(from)).await;
+    let earlier = source::earlier(keeper, &kept, id, from).await;
+    if offered.offer != Offer::Stream && earlier.is_none() {
+        let (source, is_gone) = (kept.source(), kept.history().extent().began_behind(id, from));
+        let why = match (source.connected, source.fault) {
+            (Some(_), _) if is_gone => return send(&mut stream, &Reply::error(ResyncError::GONE)).await,
+            (None, Some(fault)) => format!("it receives nothing of {group}: {fault}"),
+            _ => format!("it does not have the present history of {group} yet"),
+        };
+        return refuse(&mut stream, &why).await;
+    }
+    stream
+        .write_all(format!("+CONTINUE {}\r\n", offered.id).as_bytes())
+        .await?;
+    stream.flush().await?;
+    pass_on(
+        &kept,
+        stream,
+        Begin {
+            generation: offered.generation,
+            from,
+            earlier,
+            after_copy: false,
+            pause: Duration::ZERO,
+        },
+    )
+    .await
+}
+
+async fn pass_on(kept: &Kept, mut stream: Stream, begin: Begin) -> std::io::Result<()> {
+    let (reading, mut writing) = stream.split();
+    let (generation, loaded) = (begin.generation, Notify::new());
+    let sending = async {
+        let mut from = begin.from;
+        if begin.after_copy {
+            loaded.notified().await;
+        }
+        tokio::time::sleep(begin.pause).await;
+        if let Some(mut earlier) = begin.earlier {
+            while from < kept.history().extent().first {
+                let bytes = earlier.next().await.map_err(std::io::Error::other)?;
+                from += bytes.len() as u64;
+                writing.write_all(&bytes).await?;
+            }
+            writing.flush().await?;
+        }
+        loop {
+            let Some(parts) = kept.read(generation, from).await else {
+                return Ok(());
+            };
+            let bytes = parts.iter().map(|part| part.len()).sum::<usize>();
+            from += bytes as u64;
+            // Not kept between the rounds: there may be thousands of replicas. A single part fills it, and is not copied.
+            let mut together = BufWriter::with_capacity(bytes.min(TOGETHER_BYTES), &mut writing);
+            for part in parts {
+                together.write_all(&part).await?;
+            }
+            together.flush().await?;
+        }
+    };
+    // The kernel notices a replica that is gone.
+    let session = kept.acknowledged.session();
+    let hearing = async {
+        let (mut input, mut decoder) = (BytesMut::new(), Decoder::new(LIMITS));
+        while reading.receive(&mut input).await? > 0 {
+            while let Some(request) = decoder.decode(&mut input).map_err(std::io::Error::other)? {
+                if let Some(offset) = acknowledgement(&request.0) {
+                    loaded.notify_one();
+                    kept.acknowledged.take(session, generation, offset);
+                }
+            }
+        }
+        Ok(())
+    };
+    let ended = tokio::select! {
+        ended = sending => ended,
+        ended = hearing => ended,
+    };
+    kept.acknowledged.end(session);
+    ended
+}
+
+/// The offset in `REPLCONF ACK offset ...`.
+fn acknowledgement(request: &[Bytes]) -> Option<u64> {
+    let [name, option, offset, ..] = request else {
+        return None;
+    };
+    let is_it = name.eq_ignore_ascii_case(b"replconf") && option.eq_ignore_ascii_case(b"ack");
+    std::str::from_utf8(offset).ok().filter(|_| is_it)?.parse().ok()
+}

@@ -1,0 +1,397 @@
+//! The replica side: takes the stream of a group from one of its instances.
+//!
+//! A primary takes a keeper that follows it for a replica. So the keeper looks whether it does harm, and leaves or helps then.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_failover::detection::{first_in_backlog, parse_info};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::tls::Tls;
+use cfgserver_model::Role;
+use cfgserver_model::resp::Reply;
+use cfgserver_redis::{Link, LinkError, ResyncError, StreamLink, Target, request};
+use cfgserver_state::keepers::{Backlog, FollowedPrimary, StreamRequest, counts_keepers};
+use tracing::{info, warn};
+
+use super::Keeper;
+use super::history::History;
+use super::kept::{Kept, Source};
+
+/// Time limit for connecting and for each reply.
+const REPLY_LIMIT: Duration = Duration::from_secs(2);
+/// Instances close the connection of a replica that they do not hear for `repl-timeout`: 60 s, and few set less than 10 s. With
+/// thousands of quiet groups, most of what a keeper does is to acknowledge.
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(3);
+/// An instance sends PING every 10 s unless `repl-ping-replica-period` is longer. One that is silent for so long is asked.
+const SILENCE: Duration = Duration::from_secs(12);
+/// An instance whose host is gone receives nothing.
+const UNRECEIVED: Duration = Duration::from_secs(5);
+/// For a disk that is slower, the stream does not wait.
+const DISK_LIMIT: Duration = Duration::from_secs(3);
+const DISK_LOOK_EVERY: Duration = Duration::from_millis(10);
+const RETRY: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Another history begins only after all instances were asked so often: one of them may not have followed the new primary yet.
+const PATIENCE: u32 = 10;
+
+/// The end of a stream behind which the primary sends nothing until it has acknowledgements.
+const GETACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n";
+const PING: &[u8] = b"*1\r\n$4\r\nping\r\n";
+/// The most pings that fit into the default `shutdown-timeout`.
+const SHUTDOWN_PINGS_MAX: usize = 10;
+
+/// Why an instance is not followed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoStream {
+    /// A primary with `min-replicas-to-write`.
+    #[error("{}", COUNTS)]
+    CountsKeeper,
+    #[error("{}", Backlog::MISSING)]
+    NoBacklog,
+    #[error("{0}")]
+    Fault(String),
+    #[error(transparent)]
+    Link(#[from] LinkError),
+}
+
+impl From<&str> for NoStream {
+    fn from(fault: &str) -> Self {
+        Self::Fault(fault.to_owned())
+    }
+}
+
+/// Follows the group until the task is dropped.
+pub(super) async fn follow(kept: Arc<Kept>, tls: Tls, followed: Followed, clock: Clock) {
+    let mut wanted = kept.wanted.subscribe();
+    let mut failures = 0_u32;
+    loop {
+        let group = wanted.borrow_and_update().clone();
+        let mut faults: Vec<String> = Vec::new();
+        for address in &group.sources {
+            let target = Target::new(*address, &group.login).with_tls(&tls);
+            let receiving = receive(&kept, &target, failures >= PATIENCE, &followed, clock);
+            let Err(why) = tokio::select! {
+                why = receiving => why,
+                // Another primary, or another password.
+                _ = wanted.wait_for(|now| now.sources != group.sources || now.login != group.login) => break,
+            };
+            if matches!(why, NoStream::NoBacklog) && (group.is_joined || group.checked_until.is_some()) {
+                begin_backlog(&target).await;
+            }
+            let before = kept.source();
+            let had_connected = before.connected.is_some();
+            if had_connected {
+                info!(target: "cfgserver::keeper", group = %kept.name, instance = %address, %why, "stream ended");
+                failures = 0;
+            }
+            faults.push(format!("{address}: {why}"));
+            let counts_keeper = matches!(why, NoStream::CountsKeeper);
+            if counts_keeper && !before.is_counted {
+                kept.change(History::close);
+            }
+            kept.set_source(Source {
+                connected: None,
+                idle_since: before.idle_since.or_else(|| Some(clock.now())),
+                fault: Some(faults.join("; ")),
+                is_counted: counts_keeper || before.is_counted,
+                is_left_out: counts_keeper && group.sources.len() == 1,
+            });
+            if had_connected {
+                break;
+            }
+        }
+        if failures == PATIENCE {
+            let fault = if faults.is_empty() {
+                "no instance is known".to_owned()
+            } else {
+                faults.join("; ")
+            };
+            warn!(target: "cfgserver::keeper", group = %kept.name, fault, "no instance sends its stream");
+        }
+        failures = failures.saturating_add(1);
+        let pause = RETRY * failures.min(25);
+        tokio::time::sleep(pause.min(RETRY_MAX)).await;
+    }
+}
+
+/// A primary keeps a history from the moment when a replica asks for a copy. The groups of joined pools need not have one.
+async fn begin_backlog(target: &Target) {
+    if let Ok(mut link) = Link::connect(target, REPLY_LIMIT).await {
+        // With this capability the primary waits for further replicas before it forks, and this one is gone by then.
+        _ = link.call(&[request(["REPLCONF", "capa", "eof"])], REPLY_LIMIT).await;
+        // It is refused while a reply is on its way.
+        _ = link.call(&[request(["PSYNC", "?", "-1"])], RETRY).await;
+    }
+}
+
+/// Receives the stream of one instance until it ends.
+async fn receive(
+    kept: &Arc<Kept>,
+    target: &Target,
+    may_begin: bool,
+    followed: &Followed,
+    clock: Clock,
+) -> Result<Infallible, NoStream> {
+    let (mut link, is_primary) = connect(kept, target, may_begin, clock).await?;
+    kept.set_source(Source {
+        connected: Some((target.address, clock.now())),
+        ..Source::default()
+    });
+    info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "receiving its stream");
+    tokio::select! {
+        why = pass(kept, &mut link, target, is_primary) => why,
+        () = attend(kept, target, followed), if is_primary => Err(NoStream::CountsKeeper),
+    }
+}
+
+/// The stream of an instance, and whether that is a primary.
+async fn connect(
+    kept: &Arc<Kept>,
+    target: &Target,
+    may_begin: bool,
+    clock: Clock,
+) -> Result<(StreamLink, bool), NoStream> {
+    let name = &kept.name;
+    let (link, backlog) = ask(target).await?;
+    let has = kept.history().extent().clone();
+    let StreamRequest { by, from, begins_anew } = backlog.request(&has, may_begin)?;
+    let begun = tokio::time::timeout(REPLY_LIMIT, StreamLink::begin(link, &by, from)).await;
+    let link = match begun {
+        Ok(Ok(link)) => link,
+        Ok(Err(ResyncError::WholeCopy)) => return Err("its replication backlog is too short".into()),
+        Ok(Err(error)) => return Err(NoStream::Fault(error.to_string())),
+        Err(_) => return Err("it does not reply to PSYNC".into()),
+    };
+    if link.replid.as_ref().is_some_and(|id| *id != backlog.id) {
+        return Err("it has got another history meanwhile".into());
+    }
+    if begins_anew && !has.is_empty() {
+        warn!(
+            target: "cfgserver::keeper", group = %kept.name, instance = %target.address,
+            "another history begins: replicas need a copy of all data"
+        );
+    }
+    if !has.is_empty() && (begins_anew || from < has.next) {
+        let (kept, now) = (kept.clone(), clock.wall());
+        let leaving = tokio::task::spawn_blocking(move || kept.leave_behind((!begins_anew).then_some(from), now));
+        if let Ok(Err(error)) = leaving.await {
+            warn!(target: "cfgserver::keeper", group = %name, %error, "what the primary does not have cannot be kept");
+        }
+    }
+    kept.change(|history| {
+        if begins_anew {
+            history.begin(&backlog.id, from);
+        } else {
+            history.cut(from);
+            history.rename(&backlog.id);
+        }
+    });
+    Ok((link, backlog.is_of_primary()))
+}
+
+/// Connects to an instance, and asks what it has.
+pub(super) async fn ask(target: &Target) -> Result<(Link, Backlog), NoStream> {
+    let mut link = Link::connect(target, REPLY_LIMIT).await?;
+    let requests = [request(["INFO"]), request(["REPLCONF", "capa", "psync2"])];
+    let replies = link.call(&requests, REPLY_LIMIT).await?;
+    // A later refusal would come in the middle of the stream.
+    if let Some(Reply::Error(error)) = replies.get(1) {
+        let why = format!("its user may not follow it (+psync +replconf): {error}");
+        return Err(NoStream::Fault(why));
+    }
+    let text = match replies.first() {
+        Some(Reply::Bulk(text)) => text,
+        Some(Reply::Error(error)) => return Err(NoStream::Fault(error.to_string())),
+        _ => return Err("its INFO cannot be read".into()),
+    };
+    let facts = parse_info(text).map_err(|error| NoStream::Fault(error.to_string()))?;
+    if counts_keepers(&facts) {
+        return Err(NoStream::CountsKeeper);
+    }
+    let text = String::from_utf8_lossy(text);
+    let first = first_in_backlog(&text);
+    if first.is_none() && facts.role == Role::Primary && facts.lineage.is_some() && !facts.loading {
+        return Err(NoStream::NoBacklog);
+    }
+    let backlog = Backlog::read(&facts, first)?;
+    let size = text
+        .lines()
+        .find_map(|line| line.strip_prefix("repl_backlog_size:")?.trim().parse().ok());
+    Ok((link, backlog.with_size(size.unwrap_or(0))))
+}
+
+/// The history from a byte on that the keeper never had, if the instance that it follows still has it: a keeper that has just begun
+/// has less than that.
+pub(super) async fn earlier(keeper: &Keeper, kept: &Kept, id: &str, offset: u64) -> Option<StreamLink> {
+    if !kept.history().extent().began_behind(id, offset) {
+        return None;
+    }
+    let (source, _) = kept.source().connected?;
+    let target = Target::new(source, &kept.wanted.borrow().login).with_tls(&keeper.config.tls);
+    let (link, backlog) = ask(&target).await.ok()?;
+    if !backlog.reaches(offset) {
+        return None;
+    }
+    let begun = tokio::time::timeout(REPLY_LIMIT, StreamLink::begin(link, id, offset)).await;
+    begun.ok()?.ok()
+}
+
+async fn pass(kept: &Kept, link: &mut StreamLink, target: &Target, is_primary: bool) -> Result<Infallible, NoStream> {
+    link.limit_unreceived(UNRECEIVED)?;
+    let mut tick = tokio::time::interval(ACKNOWLEDGE_EVERY);
+    let mut news = kept.acknowledged.news.subscribe();
+    let mut silent = Duration::ZERO;
+    loop {
+        tokio::select! {
+            biased;
+            _ = tick.tick() => {
+                silent += ACKNOWLEDGE_EVERY;
+                if silent > SILENCE {
+                    // It may hang, or have no link to its primary.
+                    ask(target).await?;
+                    silent = Duration::ZERO;
+                }
+            }
+            _ = news.changed(), if is_primary => {}
+            bytes = link.next() => {
+                let bytes = bytes?;
+                silent = Duration::ZERO;
+                let (asked, is_ahead) = kept.change(|history| {
+                    let has_waited = history.is_nearly_overrun();
+                    history.append(bytes);
+                    let asked = (is_primary && awaits_acknowledgement(history)).then(|| history.extent().next);
+                    (asked, !has_waited && history.is_nearly_overrun())
+                });
+                if let Some(next) = asked {
+                    kept.acknowledged.asked.send_replace(next);
+                }
+                if is_ahead {
+                    wait_for_disk(kept).await;
+                }
+                if !kept.acknowledged.is_stopping() {
+                    continue;
+                }
+            }
+        }
+        link.acknowledge(arrived(kept, is_primary)).await?;
+    }
+}
+
+/// Whether the stream ends with a request for acknowledgements. Pings may follow it: a primary keeps sending them while it shuts down.
+fn awaits_acknowledgement(history: &History) -> bool {
+    let is_followed_by = |pings| history.ends_with(&[GETACK, &PING.repeat(pings)].concat());
+    history.ends_with(GETACK) || history.ends_with(PING) && (1..=SHUTDOWN_PINGS_MAX).any(is_followed_by)
+}
+
+/// A burst, or a large value, would cost the whole history. The instance keeps what is not read meanwhile.
+async fn wait_for_disk(kept: &Kept) {
+    let saved = async {
+        while kept.history().is_nearly_overrun() {
+            tokio::time::sleep(DISK_LOOK_EVERY).await;
+        }
+    };
+    _ = tokio::time::timeout(DISK_LIMIT, saved).await;
+}
+
+/// The byte before which everything has arrived, as the instance is to count it.
+fn arrived(kept: &Kept, is_primary: bool) -> u64 {
+    let (next, generation) = {
+        let history = kept.history();
+        (history.extent().next, history.generation)
+    };
+    if !is_primary || kept.acknowledged.is_stopping() {
+        return next;
+    }
+    // `FAILOVER` takes a replica that has everything, and a keeper cannot take over: so the last byte is never acknowledged. `WAIT`
+    // needs only what comes before its own request for acknowledgements.
+    match kept.acknowledged.highest(generation) {
+        0 => 0,
+        last => (last + 1).min(next - 1),
+    }
+}
+
+/// A setting can be changed, and `FAILOVER` typed, at any time.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// With thousands of groups, all looks together are this far apart.
+const LOOKS_APART: Duration = Duration::from_millis(1);
+/// A primary that stops holds writes back: only pings follow its request for acknowledgements. After one for `WAIT`, much may.
+const QUIET: Duration = Duration::from_millis(30);
+
+/// Counts the primaries that are looked at: there is a weak reference for each.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Followed(Arc<()>);
+
+impl Followed {
+    fn pause(&self) -> Duration {
+        let all = u32::try_from(Arc::weak_count(&self.0)).unwrap_or(u32::MAX);
+        LOOK_EVERY.max(LOOKS_APART.saturating_mul(all))
+    }
+}
+
+/// Why a primary must not be followed any longer.
+pub(super) const COUNTS: &str = "it has min-replicas-to-write, and would count this keeper as a replica";
+
+/// Looks at the primary that the group follows. Returns when it must not be followed any longer.
+pub(super) async fn attend(kept: &Kept, target: &Target, followed: &Followed) {
+    let _counted = Arc::downgrade(&followed.0);
+    kept.acknowledged.set_stopping(false);
+    let (mut link, mut asked) = (None, kept.acknowledged.asked.subscribe());
+    let mut may_end_failover = true;
+    let look = tokio::time::sleep(followed.pause());
+    tokio::pin!(look);
+    loop {
+        let section = tokio::select! {
+            biased;
+            () = &mut look => {
+                look.set(tokio::time::sleep(followed.pause()));
+                "replication"
+            }
+            _ = asked.changed() => {
+                tokio::time::sleep(QUIET).await;
+                let end = *asked.borrow_and_update();
+                if kept.history().extent().next != end || kept.acknowledged.is_stopping() {
+                    continue;
+                }
+                "server"
+            }
+        };
+        // One that does not reply is noticed by its stream.
+        let Ok(Reply::Bulk(info)) = call(&mut link, target, ["INFO", section]).await else {
+            continue;
+        };
+        let primary = FollowedPrimary::read(&info);
+        if primary.counts_keeper {
+            return;
+        }
+        if primary.is_stopping {
+            info!(target: "cfgserver::keeper", group = %kept.name, instance = %target.address, "the primary stops");
+            kept.acknowledged.set_stopping(true);
+        }
+        if primary.awaits_keeper && may_end_failover {
+            match call(&mut link, target, ["FAILOVER", "ABORT"]).await {
+                Ok(Reply::Error(error)) if error.starts_with("ERR") => {} // It has ended by itself.
+                Ok(Reply::Error(error)) => {
+                    may_end_failover = false;
+                    warn!(target: "cfgserver::keeper", group = %kept.name, %error, "a FAILOVER without a replica cannot be ended");
+                }
+                _ => {
+                    let instance = target.address;
+                    info!(target: "cfgserver::keeper", group = %kept.name, %instance, "ended a FAILOVER: no replica follows the primary");
+                }
+            }
+        }
+    }
+}
+
+/// Sends a request on a connection that is opened when there is none.
+async fn call(link: &mut Option<Link>, target: &Target, words: [&str; 2]) -> Result<Reply, LinkError> {
+    let mut open = match link.take() {
+        Some(open) => open,
+        None => Link::connect(target, REPLY_LIMIT).await?,
+    };
+    let mut replies = open.call(&[request(words)], REPLY_LIMIT).await?;
+    *link = Some(open);
+    replies.pop().ok_or(LinkError::Closed)
+}

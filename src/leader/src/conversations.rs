@@ -1,0 +1,130 @@
+//! What the leader says to Redis instances, step by step, and the requests of operators for which it does.
+//!
+//! ```text
+//! request, action of the engine -> conversation: questions, checks, a command for the log
+//!                                               changes -> Fence -> InstanceConnection
+//! ```
+//!
+//! A conversation is an async function over [`LeaderContext`]: it knows neither sockets nor tasks nor clocks. So the node and the
+//! simulators run the same code. All that changes an instance goes through a [`Fence`], which checks the same things each time.
+//! What does not live here: which order is given when (`crate::leadership`), and what follows from the replies.
+
+mod access;
+mod balance;
+mod checked_change;
+mod context;
+mod drain;
+mod error;
+mod fence;
+mod fleet;
+mod former_clients;
+mod former_primary;
+mod host_names;
+mod instance_changes;
+mod joined;
+mod keepers;
+mod key_scan;
+mod links;
+mod lost_writes;
+mod managers;
+mod orders;
+mod redis_clusters;
+mod regions;
+mod rollout;
+mod rollout_change;
+mod settings;
+mod settings_survey;
+mod standing;
+mod visits;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_model::{Author, By};
+pub use context::{FormerClients, LeaderContext, LeaderSees, UnderWay};
+pub use error::{LinkError, OrderError};
+pub use fence::Fence;
+pub use fleet::apply_fleet;
+pub use former_clients::look_at_former_clients;
+pub use former_primary::take_back;
+use futures_util::future::{Either, select};
+use futures_util::stream::{BufferUnordered, Collect, Iter};
+use futures_util::{StreamExt as _, stream};
+pub use host_names::{look_for_host, monitor};
+pub use keepers::watch_keepers;
+pub use key_scan::{KeptScan, clean};
+pub use links::{InstanceConnection, Leaver, MayWrite, OrderConnection, OrderLinks, QuestionConnection, Request};
+pub use lost_writes::{Leaving, Writes, let_go_on};
+pub use managers::{check_managers, to_be_managed};
+pub use orders::{JobDone, do_job, open_for_orders};
+pub use redis_clusters::{ClusterWatch, check_monitor};
+pub use rollout::roll_out;
+pub use settings_survey::{report_settings, survey_settings};
+pub use standing::{StandingLooks, give_way, look_for_others, may_act};
+pub use visits::visit;
+
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::PlannedRequest;
+
+/// Instances that are asked at the same time.
+const ASKED_AT_ONCE: usize = 128;
+/// Longest wait for the replies of an instance.
+const ASK_LIMIT: Duration = Duration::from_secs(2);
+
+/// Carries out a request about planned work.
+pub async fn plan_work(
+    context: &dyn LeaderContext,
+    request: &PlannedRequest,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let by = with_reason(by, request.reason());
+    match request {
+        PlannedRequest::Drain(request) => drain::drain(context, request, by).await,
+        PlannedRequest::Balance(request) => balance::balance(context, request, by).await,
+        PlannedRequest::RegionSwitch(request) => regions::switch(context, request, by).await,
+        PlannedRequest::RegionTakeover(request) => regions::take_over(context, request, by).await,
+        PlannedRequest::Members(request) => instance_changes::change(context, request, by).await,
+        PlannedRequest::RedisCluster(request) => redis_clusters::request(context, request, by).await,
+        PlannedRequest::Joined(request) => joined::carry_out(context, request, by).await,
+        PlannedRequest::Missing(_) | PlannedRequest::Status => Ok(WriteReply::Accepted),
+    }
+}
+
+/// The author of a request that names its reason itself, and not before by `CFG BY`.
+fn with_reason(by: By, reason: &str) -> By {
+    let by = by?;
+    if reason.is_empty() || !by.reason.is_empty() {
+        return Some(by);
+    }
+    let reason = reason.into();
+    Some(Arc::new(Author {
+        reason,
+        ..Author::clone(&by)
+    }))
+}
+
+/// Answers to questions that are asked at the same time, a bounded number of them.
+type Answers<F, C> = Collect<BufferUnordered<Iter<std::vec::IntoIter<F>>>, C>;
+
+/// Waits for the answers to all questions.
+fn all<F: Future, C: Default + Extend<F::Output>>(questions: impl IntoIterator<Item = F>) -> Answers<F, C> {
+    at_once(ASKED_AT_ONCE, questions)
+}
+
+/// The same with another number of questions at a time.
+fn at_once<F: Future, C: Default + Extend<F::Output>>(
+    number: usize,
+    questions: impl IntoIterator<Item = F>,
+) -> Answers<F, C> {
+    let questions: Vec<F> = questions.into_iter().collect();
+    stream::iter(questions).buffer_unordered(number).collect()
+}
+
+/// The result of some work; `None` if it takes longer.
+async fn within<T>(context: &dyn LeaderContext, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    match select(Box::pin(work), context.sleep(limit)).await {
+        Either::Left((done, _)) => Some(done),
+        Either::Right(_) => None,
+    }
+}

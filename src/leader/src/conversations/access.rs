@@ -1,0 +1,100 @@
+//! Asks instances who may log in there, and finds out what one that joins a group lacks.
+//!
+//! What does not live here: what follows from the replies (`crate::planned_work`).
+
+use bytes::Bytes;
+use cfgserver_failover::detection::AskError;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Address, InstanceLogin};
+use futures_util::future::join;
+
+use crate::conversations::{ASK_LIMIT, LeaderContext, Request};
+use crate::planned_work::{Access, Admission, Joined};
+
+/// Whether it is tried what the nodes may change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tries {
+    /// The instance is to join a group.
+    Yes,
+    No,
+}
+
+/// The replies of an instance to these requests, and who may log in there.
+pub(super) async fn ask(
+    context: &dyn LeaderContext,
+    login: InstanceLogin,
+    mut requests: Vec<Request>,
+    tries: Tries,
+) -> Result<(Vec<Reply>, Access), AskError> {
+    let stranger = login.clone().as_user("", "");
+    let own = requests.len();
+    let trials = Access::TRIALS.into_iter().filter(|_| tries == Tries::Yes);
+    let questions = Access::QUESTIONS.into_iter().chain(trials);
+    requests.extend(questions.map(|words| words.iter().map(|word| Bytes::from_static(word.as_bytes())).collect()));
+    let as_stranger = context.links().ask(stranger, vec![request(["PING"])], ASK_LIMIT);
+    let (replies, as_stranger) = join(context.links().ask(login, requests, ASK_LIMIT), as_stranger).await;
+    let (mut replies, as_stranger) = (replies?, as_stranger?);
+    let answers = replies.split_off(own.min(replies.len()));
+    Ok((replies, Access::read(&answers, as_stranger.first())))
+}
+
+/// Notes whether replicas of the group of `primary` could log in at an instance, where the nodes cannot give it their user.
+pub(super) async fn try_replica_login(
+    context: &dyn LeaderContext,
+    login: InstanceLogin,
+    primary: &Access,
+    access: &mut Access,
+) {
+    let Some((user, password)) = primary.unread_replica_login() else {
+        return;
+    };
+    let replica = login.as_user(user, password);
+    let tried = context.links().ask(replica, vec![request(["PING"])], ASK_LIMIT).await;
+    access.refuses_replicas = tried.err().map(|error| error.to_string());
+}
+
+/// What an instance lacks before it can copy `source`, a member of the group.
+pub(super) async fn admission(
+    context: &dyn LeaderContext,
+    group: Joined<'_>,
+    newcomer: Address,
+    source: Address,
+) -> Result<Admission, String> {
+    try_admission(context, group, newcomer, source).await?
+}
+
+/// Why an instance could not join; `None` also if it or the primary does not answer.
+pub(super) async fn refusal(context: &dyn LeaderContext, group: Joined<'_>, newcomer: Address) -> Option<String> {
+    try_admission(context, group, newcomer, group.primary).await.ok()?.err()
+}
+
+/// The outer error is an instance that does not answer.
+async fn try_admission(
+    context: &dyn LeaderContext,
+    group: Joined<'_>,
+    newcomer: Address,
+    source: Address,
+) -> Result<Result<Admission, String>, String> {
+    let (primary, of_newcomer) = join(of(context, group, group.primary), of(context, group, newcomer)).await;
+    let (primary, mut of_newcomer) = (primary?, of_newcomer?);
+    let login = InstanceLogin::new(newcomer, group.config);
+    try_replica_login(context, login, &primary, &mut of_newcomer).await;
+    let of_source = match source == group.primary {
+        true => primary.clone(),
+        false => of(context, group, source).await?,
+    };
+    Ok(Admission::new(group, &primary, &of_source, &of_newcomer))
+}
+
+async fn of(context: &dyn LeaderContext, group: Joined<'_>, address: Address) -> Result<Access, String> {
+    let asked = ask(
+        context,
+        InstanceLogin::new(address, group.config),
+        Vec::new(),
+        Tries::No,
+    )
+    .await;
+    asked
+        .map(|(_, access)| access)
+        .map_err(|error| format!("{address}: {error}"))
+}

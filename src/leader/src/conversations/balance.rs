@@ -1,0 +1,42 @@
+//! `CFG BALANCE` on the leader: checks it, and puts the wishes into the log.
+
+use cfgserver_model::By;
+use cfgserver_state::Command;
+use tracing::info;
+
+use super::redis_clusters::fresh_pictures;
+use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::{LeaderContext, LeaderSees};
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::{BalanceRequest, check_balance};
+
+/// Gives primaries their wishes.
+pub(super) async fn balance(
+    context: &dyn LeaderContext,
+    request: &BalanceRequest,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let mut checked = CheckedChange::new(context, by, "the fleet");
+    loop {
+        let (term, state) = checked.next_check()?;
+        let fresh = fresh_pictures(context, &state, state.redis_clusters().collect()).await;
+        let seen = LeaderSees {
+            fresh,
+            ..LeaderSees::new(context, term, &state)
+        };
+        let times = state.times(context.times());
+        let (plan, change) = check_balance(&state, request, &seen, times, seen.now);
+        if request.check || plan.moves.is_empty() {
+            return WriteReply::document(&plan);
+        }
+        if !plan.refused.is_empty() {
+            let reasons = plan.refused.join("; ");
+            return Err(WriteError::RefusedWithCode(format!("CANNOTBALANCE {reasons}")));
+        }
+        if let Some(Applied { revision, .. }) = checked.propose(Command::Planned { change }).await? {
+            let (moves, reason) = (plan.moves.len(), &request.reason);
+            info!(target: "cfgserver::control", revision, moves, reason, "primaries are spread");
+            return WriteReply::document(&plan);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! What a conversation sees of the leader, and what it may do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use cfgserver_failover::planner::Order;
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::ring::CharSign;
+use cfgserver_model::{
+    Address, Age, By, ClusterPicture, Group, GroupId, HostName, Instant, NodeId, RedisClusterName, Revision, Sighting,
+    Sightings, Term, Times,
+};
+use cfgserver_redis_cluster::KnownClusters;
+use cfgserver_state::keepers::Keepers;
+use cfgserver_state::proxies::Registry;
+use cfgserver_state::{Command, State};
+use futures_util::future::BoxFuture;
+
+use crate::conversations::OrderLinks;
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::Observed;
+use crate::rollout::KnownSettings;
+
+/// The clients of former primaries: when each was asked, as a revision, and where they connect from.
+pub type FormerClients = BTreeMap<Address, (Revision, BTreeSet<IpAddr>)>;
+
+/// The leader around a conversation.
+pub trait LeaderContext: Send + Sync {
+    fn node(&self) -> NodeId;
+    /// The term, while this node leads.
+    fn term(&self) -> Option<Term>;
+    /// This node leads, and no other can, right now.
+    fn holds_lease(&self) -> bool;
+    fn state(&self) -> Arc<State>;
+    fn sightings(&self) -> &dyn Sightings;
+    /// What this node sees of all instances of a group.
+    fn seen(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
+    fn registry(&self) -> MutexGuard<'_, Registry>;
+    fn redis_settings(&self) -> MutexGuard<'_, KnownSettings>;
+    fn keepers(&self) -> MutexGuard<'_, Keepers>;
+    fn former_clients(&self) -> MutexGuard<'_, FormerClients>;
+    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters>;
+    /// Requests that change instances, and were sent and not answered yet.
+    fn orders(&self) -> &AtomicUsize;
+
+    fn now(&self) -> Instant;
+    fn times(&self) -> Times;
+    fn sleep(&self, time: Duration) -> BoxFuture<'static, ()>;
+
+    fn links(&self) -> &dyn OrderLinks;
+    /// The addresses of a host, or why there are none.
+    fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>>;
+    /// Puts a command into the log, `by` an operator if one asked for it; resolves when it is applied on this node.
+    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>>;
+    /// Lets the probe read INFO of a group's instances at once.
+    fn request_info(&self, group: GroupId);
+    /// Has the engine plan a group again.
+    fn mark_dirty(&self, group: GroupId);
+
+    /// An order of a failover or a repair is written right now.
+    fn order_leaves(&self, _order: &Order) {}
+    /// Such an order was carried out.
+    fn order_carried_out(&self, _order: &Order) {}
+}
+
+/// The fleet as the leader of a term sees it at one moment.
+pub struct LeaderSees<'a> {
+    pub context: &'a dyn LeaderContext,
+    pub term: Term,
+    pub state: &'a State,
+    pub now: Instant,
+    /// Redis Clusters that were just asked. Of the others, the last picture counts.
+    pub fresh: BTreeMap<RedisClusterName, Arc<ClusterPicture>>,
+}
+
+impl<'a> LeaderSees<'a> {
+    pub fn new(context: &'a dyn LeaderContext, term: Term, state: &'a State) -> Self {
+        let now = context.now();
+        Self {
+            context,
+            term,
+            state,
+            now,
+            fresh: BTreeMap::new(),
+        }
+    }
+
+    fn registry<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
+        with(self.context.registry().of(self.term, self.now))
+    }
+
+    fn pools_of(&self, groups: &BTreeSet<GroupId>) -> BTreeSet<&PoolName> {
+        let groups = groups.iter().filter_map(|id| self.state.group(*id));
+        groups.flat_map(|group| self.state.pools_of(&group.name)).collect()
+    }
+}
+
+impl Observed for LeaderSees<'_> {
+    fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
+        self.context.seen(group)
+    }
+
+    fn redis_cluster(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        let last = || self.context.redis_clusters().picture(name);
+        self.fresh.get(name).cloned().or_else(last)
+    }
+
+    fn behind(&self, pool: &PoolName, version: Revision) -> Vec<String> {
+        self.registry(|registry| registry.behind(pool, version))
+    }
+
+    fn chars(&self, pool: &PoolName, ignored: &BTreeSet<String>) -> Option<CharSign> {
+        self.registry(|registry| registry.chars(pool, ignored))
+    }
+
+    fn foreign_sentinel(&self, group: GroupId) -> Option<Address> {
+        let sightings = self.context.sightings();
+        sightings.foreign_sentinels(group, self.now).first().copied()
+    }
+
+    fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
+        self.context.sightings().lacking_logins(group)
+    }
+
+    fn proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, bool> {
+        let pools = self.pools_of(groups);
+        if pools.is_empty() {
+            return BTreeMap::new();
+        }
+        let rows = self.registry(|registry| registry.followers(&pools, self.state, self.now));
+        let clients = self.context.former_clients();
+        let uses_former = |host| {
+            let mut groups = groups.iter().filter_map(|id| self.state.group(*id));
+            groups.any(|group| uses_former(self.state, &clients, group, host))
+        };
+        let row = |(address, follows): (String, Option<bool>)| match (follows, address.parse::<SocketAddr>()) {
+            (None, Ok(place)) => {
+                let host = place.ip().to_canonical();
+                (host.to_string(), !uses_former(host))
+            }
+            (follows, _) => (address, follows.unwrap_or(true)),
+        };
+        rows.into_iter().map(row).collect()
+    }
+
+    fn restarting_proxies(&self, groups: &BTreeSet<GroupId>) -> u64 {
+        // A proxy that follows names is restarted for another port.
+        let has_other_ports = |id: &&GroupId| {
+            let group = self.state.group(**id);
+            let mut members = group
+                .iter()
+                .flat_map(|group| group.members.keys().map(|address| (address.port, group.primary.port)));
+            members.any(|(port, primarys)| port != primarys)
+        };
+        let other_ports: BTreeSet<GroupId> = groups.iter().filter(has_other_ports).copied().collect();
+        let (all, other_ports) = (self.pools_of(groups), self.pools_of(&other_ports));
+        self.registry(|registry| registry.restarting(&all, &other_ports))
+    }
+
+    fn silent_proxies(&self, groups: &BTreeSet<GroupId>) -> BTreeMap<String, Age> {
+        if groups.is_empty() {
+            return BTreeMap::new();
+        }
+        self.registry(|registry| registry.silent(&self.pools_of(groups), self.now))
+    }
+}
+
+/// Whether clients on a host are still connected to the former primary of a group, or that is not known yet.
+fn uses_former(state: &State, clients: &FormerClients, group: &Group, host: IpAddr) -> bool {
+    let switch = group.switches.last();
+    let Some(switch) = switch.filter(|switch| is_of_group(state, group, switch.from)) else {
+        return false;
+    };
+    match clients.get(&switch.from) {
+        Some((asked, hosts)) if *asked >= switch.revision => hosts.contains(&host),
+        _ => true,
+    }
+}
+
+/// Whether an instance is a member of a group, or joins it or has left it by plan. Another one at its address may serve other
+/// clients, and must not get the password of the group.
+pub(super) fn is_of_group(state: &State, group: &Group, address: Address) -> bool {
+    group.members.contains_key(&address) || state.outsider(address) == Some(group.id)
+}
+
+/// A request on its way that changes an instance, counted until it is answered or dropped. Count it before `may_write` is asked:
+/// a hand-over ends the lease first, and then waits until none is under way.
+pub struct UnderWay<'a>(&'a AtomicUsize);
+
+impl<'a> UnderWay<'a> {
+    pub fn new(context: &'a dyn LeaderContext) -> Self {
+        context.orders().fetch_add(1, Ordering::SeqCst);
+        Self(context.orders())
+    }
+}
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}

@@ -1,0 +1,101 @@
+//! Errors of connections to Redis instances, and of orders.
+
+use std::sync::Arc;
+
+use cfgserver_failover::detection::{AskError, AskErrorKind, InfoError};
+use cfgserver_model::RunId;
+use cfgserver_model::resp::AnswerError;
+
+/// Why a connection returned no reply.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LinkError {
+    /// No process listens at the address, or new connections are reset.
+    #[error("connection refused")]
+    Refused,
+    /// The other side closed or reset the connection.
+    #[error("connection closed")]
+    Closed,
+    /// No reply within the limit. The connection cannot be used any more.
+    #[error("timed out")]
+    TimedOut,
+    /// The reply is not RESP, or exceeds a limit.
+    #[error("protocol error: {0}")]
+    Protocol(String),
+    /// The instance refused the user or the password; its error text.
+    #[error("{0}")]
+    Auth(String),
+    /// One side does not accept the certificate of the other.
+    #[error("TLS: {0}")]
+    Certificate(String),
+    /// This node cannot open a connection, for example because it is out of descriptors. It does not count against the
+    /// instance.
+    #[error("this node cannot open a connection: {0}")]
+    OwnWant(String),
+    /// Any other error of the system.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<AnswerError> for LinkError {
+    fn from(error: AnswerError) -> Self {
+        Self::Protocol(error.to_string())
+    }
+}
+
+impl From<LinkError> for AskError {
+    fn from(error: LinkError) -> Self {
+        let kind = match &error {
+            LinkError::Auth(reply) => return Self::of_reply(reply),
+            LinkError::Refused => AskErrorKind::ConnectionRefused,
+            LinkError::TimedOut => AskErrorKind::TimedOut,
+            LinkError::Certificate(_) => AskErrorKind::Denied,
+            LinkError::Closed | LinkError::Protocol(_) | LinkError::OwnWant(_) | LinkError::Other(_) => {
+                AskErrorKind::Other
+            }
+        };
+        Self::new(kind, error)
+    }
+}
+
+/// Why an order was not carried out, or why that is not known.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OrderError {
+    /// The connection failed. If the order was sent, its effect is unknown until the probe has read INFO again.
+    #[error(transparent)]
+    Link(#[from] LinkError),
+    /// The instance has reached `maxclients`.
+    #[error("max number of clients reached")]
+    Full,
+    /// Another process answers at the address. The order was not sent.
+    #[error("another process answers: {found}")]
+    OtherProcess {
+        /// Run id of that process.
+        found: RunId,
+    },
+    /// The leader's lease has ended. The order was not sent.
+    #[error("lease lost")]
+    LeaseLost,
+    /// The instance refused the order; its error text.
+    #[error("refused: {0}")]
+    Refused(String),
+    /// A later generation of this cluster acts on the instance. The order was not sent.
+    #[error("the nodes at {others} act for a later generation of this cluster")]
+    Replaced {
+        /// Where its nodes are.
+        others: Arc<str>,
+        generation: u64,
+    },
+    /// The INFO of the instance cannot be parsed.
+    #[error(transparent)]
+    Info(#[from] InfoError),
+}
+
+impl From<OrderError> for AskError {
+    fn from(error: OrderError) -> Self {
+        match error {
+            OrderError::Link(error) => error.into(),
+            OrderError::Refused(ref reply) => Self::other(&error).caused_by(reply),
+            _ => Self::other(error),
+        }
+    }
+}

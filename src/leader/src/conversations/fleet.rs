@@ -1,0 +1,278 @@
+//! `plan` and `apply` of a fleet file, on the leader: asks the instances that the file names, and puts the change into the log.
+//!
+//! What does not live here: what the plan is (`crate::fleet`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_failover::detection::AskError;
+use cfgserver_failover::planner::needs_upgrade;
+use cfgserver_model::{
+    Address, Age, By, Facts, Group, GroupConfig, GroupId, GroupName, InstanceLogin, RedisClusterName, Term,
+};
+use cfgserver_state::proxies::Registry;
+use cfgserver_state::{Command, FleetChange, State};
+
+use super::redis_clusters::ask_seeds;
+use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::rollout::{ask_for_settings, due_for_settings, read_settings};
+use crate::conversations::{ASK_LIMIT, ASKED_AT_ONCE, LeaderContext, all, host_names, instance_changes, key_scan};
+use crate::fleet::{
+    self, FleetPlan, FleetRequest, GroupSample, InstanceFacts, JoinedInstance, SeenSeeds, SeenSentinels, Surroundings,
+};
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::Newcomers;
+use crate::rollout::SeenSettings;
+
+/// How old the known settings of instances may be.
+const SETTINGS_MS_MIN: Age = 1_000;
+const SETTINGS_MS_PER_GROUP: Age = 5;
+
+/// Carries out `CFG PLAN` and `CFG APPLY`.
+pub async fn apply_fleet(
+    context: &dyn LeaderContext,
+    request: &FleetRequest,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let mut checked = CheckedChange::new(context, by, "the fleet");
+    loop {
+        let (term, state) = checked.next_check()?;
+        let request = &host_names::locate_fleet(context, &state, request).await;
+        let replies = ask(context, term, &state, request).await;
+        let (mut plan, change) = make_plan(context, term, &state, request, &replies);
+        if !request.apply {
+            return WriteReply::document(&plan);
+        }
+        if let Some(refusal) = plan.refused.first() {
+            return Err(WriteError::RefusedWithCode(refusal.as_reply()));
+        }
+        plan.applied = true;
+        if change == FleetChange::default() {
+            return WriteReply::document(&plan);
+        }
+        let change = Box::new(change);
+        if let Some(Applied { revision, .. }) = checked.propose(Command::ApplyFleet { change }).await? {
+            plan.revision = revision;
+            tracing::info!(
+                target: "cfgserver::control", revision, changes = plan.changes.len(), "fleet file applied"
+            );
+            return WriteReply::document(&plan);
+        }
+    }
+}
+
+/// What instances have replied for a plan.
+struct Replies {
+    /// INFO of the instances of new groups, or why there is none.
+    facts: BTreeMap<Address, Result<Facts, AskError>>,
+    /// Those that are to join.
+    members: instance_changes::Asked,
+    /// Some keys of groups that are to be split.
+    samples: BTreeMap<GroupName, Result<GroupSample, String>>,
+    /// Which Sentinels watch them.
+    sentinels: BTreeMap<Address, SeenSentinels>,
+    /// The settings of the instances of new groups.
+    settings: BTreeMap<Address, SeenSettings>,
+    /// The seeds of Redis Clusters.
+    seeds: BTreeMap<RedisClusterName, SeenSeeds>,
+    /// The instances of pools that are to be joined.
+    joined: BTreeMap<Address, Result<JoinedInstance, String>>,
+}
+
+async fn ask(context: &dyn LeaderContext, term: Term, state: &State, request: &FleetRequest) -> Replies {
+    let facts = ask_new_instances(context, term, state, request).await;
+    let mut of_new_groups = ask_for_access(context, state, request).await;
+    ask_for_wanted_settings(context, state, request).await;
+    let joining = fleet::instances_to_join(state, request);
+    let joining = joining.map(|(group, address)| (group.clone(), address)).collect();
+    let mut members = instance_changes::ask(context, joining).await;
+    members.newcomers.append(&mut of_new_groups);
+    Replies {
+        facts,
+        members,
+        samples: sample_keys(context, state, request).await,
+        sentinels: ask_for_sentinels(context, state, request).await,
+        settings: settings_of_new_groups(context, state, request).await,
+        seeds: ask_seeds(context, state, request).await,
+        joined: super::joined::ask_instances(context, state, request).await,
+    }
+}
+
+fn make_plan(
+    context: &dyn LeaderContext,
+    term: Term,
+    state: &State,
+    request: &FleetRequest,
+    replies: &Replies,
+) -> (FleetPlan, FleetChange) {
+    let keys = |group: &Group| {
+        let sightings = context.seen(group.id);
+        let facts = sightings.get(&group.primary)?.facts.as_ref()?;
+        Some(facts.keys)
+    };
+    let instance = |group: &Group, address: Address| {
+        let (sightings, seen) = (context.sightings(), context.seen(group.id));
+        let sighting = seen.get(&address).cloned().unwrap_or_default();
+        let new = replies.facts.get(&address).and_then(|facts| facts.as_ref().ok());
+        let memory = sighting.facts.as_deref().or(new).map(|facts| facts.memory);
+        // An apply rolls out what its plan has shown, also if the instance has missed the second question.
+        let known = || match request.apply {
+            true => context.redis_settings().last_values(address, context.now()).cloned(),
+            false => context.redis_settings().get(address).cloned(),
+        };
+        InstanceFacts {
+            settings: replies.settings.get(&address).cloned().or_else(known),
+            memory: memory
+                .filter(|memory| memory.used > 0)
+                .map(|memory| (memory.used, memory.limit)),
+            info: sighting.info,
+            foreign: sightings.foreign_sentinels(group.id, context.now()).first().copied(),
+            needs_upgrade: needs_upgrade(group, &seen, address).is_some(),
+        }
+    };
+    let proxies = |which: &dyn Fn(&Registry) -> Vec<String>| which(context.registry().of(term, context.now()));
+    let keepers = Vec::from_iter(context.keepers().present(context.now()).map(|keeper| keeper.address));
+    let around = Surroundings {
+        seen: &replies.facts,
+        keys: &keys,
+        newcomers: &replies.members.newcomers,
+        data: &|group| replies.members.data_of(context, group),
+        samples: &replies.samples,
+        old_proxies: &|pool| proxies(&|registry| registry.without_agent(pool)),
+        ejecting_proxies: &|pool| proxies(&|registry| registry.ejecting(pool)),
+        outrunning_proxies: &|pool, file| proxies(&|registry| registry.outrunning(state, pool, file)),
+        client_lists: &|pool| context.registry().of(term, context.now()).client_lists(pool),
+        sentinels: &replies.sentinels,
+        seeds: &replies.seeds,
+        joined: &replies.joined,
+        keepers: &keepers,
+        instance: &instance,
+    };
+    fleet::plan(state, request, &around)
+}
+
+/// Some keys of each group that is to be split.
+async fn sample_keys(
+    context: &dyn LeaderContext,
+    state: &State,
+    request: &FleetRequest,
+) -> BTreeMap<GroupName, Result<GroupSample, String>> {
+    let parted: BTreeSet<GroupName> = fleet::wanted_splits(state, request)
+        .into_values()
+        .map(|split| split.from)
+        .collect();
+    let asked = parted.into_iter().map(|name| async move {
+        let keys = match state.group_named(name.as_str()) {
+            Some(group) => key_scan::sample(context, group, fleet::SAMPLED_KEYS).await,
+            None => Ok(GroupSample::default()),
+        };
+        (name, keys)
+    });
+    all(asked).await
+}
+
+/// Asks the instances that there are for the settings of the file.
+async fn ask_for_wanted_settings(context: &dyn LeaderContext, state: &State, request: &FleetRequest) {
+    let asked = fleet::settings_to_ask(state, request);
+    if asked.is_empty() {
+        return;
+    }
+    // A client that waits for something asks for plan after plan, and names no files; those of 0.2.0 name them. A person sees what
+    // instances have now.
+    let is_open = state.rollout().is_some_and(|rollout| rollout.is_open());
+    let is_waiting = request.files.is_empty() || is_open || !state.groups_with_planned_work().is_empty();
+    let age_max = match is_waiting {
+        true => SETTINGS_MS_MIN.max(state.group_count() as Age * SETTINGS_MS_PER_GROUP),
+        false => 0,
+    };
+    let due = due_for_settings(context, state, &|_| asked.clone(), age_max);
+    // The plan goes by the INFO that arrives meanwhile.
+    let groups: BTreeSet<GroupId> = due
+        .iter()
+        .filter_map(|(login, _)| Some(state.group_at(login.address)?.id))
+        .collect();
+    groups.into_iter().for_each(|group| context.request_info(group));
+    ask_for_settings(context, due, ASKED_AT_ONCE).await;
+}
+
+/// What the instances of new groups have of the settings of the file.
+async fn settings_of_new_groups(
+    context: &dyn LeaderContext,
+    state: &State,
+    request: &FleetRequest,
+) -> BTreeMap<Address, SeenSettings> {
+    let wanted = &fleet::settings_to_ask(state, request);
+    let new = match wanted.is_empty() {
+        true => Vec::new(),
+        false => new_instances(state, request, |_| true),
+    };
+    let asked = new.into_iter().map(|login| async move {
+        let address = login.address;
+        (address, read_settings(context, login, wanted).await)
+    });
+    all(asked).await
+}
+
+/// Who may log in at the instances of new groups that have several.
+async fn ask_for_access(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> Newcomers {
+    let groups = fleet::groups_to_make(state, request).into_iter();
+    let several = groups.filter(|(group, _)| group.instances.len() > 1);
+    let free = several.flat_map(|(group, config)| logins(&group.instances, &config));
+    let free = free.filter(|login| state.group_at(login.address).is_none());
+    let asked = free.map(|login| async move {
+        let address = login.address;
+        (address, instance_changes::look_at(context, login, None).await)
+    });
+    all(asked).await
+}
+
+/// INFO of the instances of new groups, or why there is none.
+async fn ask_new_instances(
+    context: &dyn LeaderContext,
+    term: Term,
+    state: &State,
+    request: &FleetRequest,
+) -> BTreeMap<Address, Result<Facts, AskError>> {
+    // Members of other groups are refused without a question.
+    let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
+    let asked = new_instances(state, request, is_free)
+        .into_iter()
+        .map(|login| async move {
+            let address = login.address;
+            let facts = match context.links().open(login, term, ASK_LIMIT).await {
+                Ok(connection) => Ok(connection.facts().clone()),
+                Err(error) => Err(error.into()),
+            };
+            (address, facts)
+        });
+    all(asked).await
+}
+
+/// The Sentinels that watch the instances of the file at this moment: what the probes know of them is up to a minute old, and new
+/// groups are not probed. Instances that do not answer are missing.
+async fn ask_for_sentinels(
+    context: &dyn LeaderContext,
+    state: &State,
+    request: &FleetRequest,
+) -> BTreeMap<Address, SeenSentinels> {
+    let groups = fleet::instances_to_watch(state, request).into_iter();
+    let instances = groups.flat_map(|(instances, config)| logins(&instances, &config));
+    let asked = instances.map(|login| async move {
+        let address = login.address;
+        let found = context.links().sentinels(login, ASK_LIMIT).await.ok()?;
+        Some((address, found))
+    });
+    let found: Vec<Option<_>> = all(asked).await;
+    found.into_iter().flatten().collect()
+}
+
+/// The instances of new groups that `is_asked` selects.
+fn new_instances(state: &State, request: &FleetRequest, is_asked: impl Fn(Address) -> bool) -> Vec<InstanceLogin> {
+    let groups = fleet::groups_to_make(state, request).into_iter();
+    let instances = groups.flat_map(|(group, config)| logins(&group.instances, &config));
+    instances.filter(|login| is_asked(login.address)).collect()
+}
+
+fn logins(instances: &[Address], config: &GroupConfig) -> Vec<InstanceLogin> {
+    let login = |address: &Address| InstanceLogin::new(*address, config);
+    instances.iter().map(login).collect()
+}

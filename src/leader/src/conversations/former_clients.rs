@@ -1,0 +1,66 @@
+//! The clients that former primaries still have: proxies that do not report by themselves.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use cfgserver_model::InstanceLogin;
+use cfgserver_model::resp::{ClientLine, Reply, request};
+
+use crate::conversations::context::is_of_group;
+use crate::conversations::{ASK_LIMIT, FormerClients, LeaderContext, all};
+
+/// Asks former primaries which clients they still have, while planned work moves primaries and proxies are known that do not report
+/// by themselves.
+pub async fn look_at_former_clients(context: &dyn LeaderContext) {
+    let state = context.state();
+    let has_old_proxies = |term| context.registry().of(term, context.now()).has_old_proxies();
+    let groups = match context.term() {
+        Some(term) if has_old_proxies(term) => state.groups_with_planned_work(),
+        _ => BTreeSet::new(),
+    };
+    let former = groups.iter().filter_map(|id| {
+        let group = state.group(*id)?;
+        let from = group.switches.last()?.from;
+        is_of_group(&state, group, from).then(|| InstanceLogin::new(from, &group.config))
+    });
+    let revision = state.revision();
+    let asked = former.map(|login| async move {
+        let (address, requests) = (login.address, vec![request(["CLIENT", "LIST"])]);
+        // One that does not reply serves no client.
+        let replies = context
+            .links()
+            .ask(login, requests, ASK_LIMIT)
+            .await
+            .unwrap_or_default();
+        let hosts = match replies.first() {
+            Some(Reply::Bulk(list) | Reply::Verbatim(list)) => client_hosts(list),
+            _ => BTreeSet::new(),
+        };
+        (address, (revision, hosts))
+    });
+    let clients: FormerClients = all(asked).await;
+    *context.former_clients() = clients;
+}
+
+/// Where ordinary clients without a name connect from: proxies do not name themselves, nodes do.
+fn client_hosts(list: &[u8]) -> BTreeSet<IpAddr> {
+    let clients = ClientLine::all(list).filter(|line| {
+        let is_normal = line.field("flags").is_some_and(|flags| flags.contains('N'));
+        is_normal && line.field("name").is_none_or(str::is_empty)
+    });
+    let places = clients.filter_map(|line| line.field("addr")?.parse::<SocketAddr>().ok());
+    places.map(|place| place.ip().to_canonical()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clients_without_a_name_may_be_proxies() {
+        let list = b"id=1 addr=10.1.9.4:5 name= flags=N\nid=2 addr=10.1.9.5:5 name=cfgserver flags=N\n\
+                     id=3 addr=10.1.9.6:5 name= flags=S\n";
+        let hosts: Vec<String> = client_hosts(list).iter().map(ToString::to_string).collect();
+        assert_eq!(hosts, ["10.1.9.4"]);
+    }
+}

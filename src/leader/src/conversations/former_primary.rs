@@ -1,0 +1,141 @@
+//! `SENTINEL FAILOVER ... ALLOW-OLD-DATA` of a half whose own copies are gone: the former primary of the group that was split has one.
+//!
+//! What does not live here: the failover, which goes on like any other (`cfgserver_failover::planner`).
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use cfgserver_failover::detection::AskError;
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_model::text::count;
+use cfgserver_model::{Address, By, Facts, Group, GroupName, InstanceLogin, Member, OldCopy, Term};
+use cfgserver_state::{Command, HalfData, MembersChange, PlannedWorkChange, State};
+use tracing::{info, warn};
+
+use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::settings::change_settings;
+use crate::conversations::standing::open_beside;
+use crate::conversations::visits::look;
+use crate::conversations::{Fence, LeaderContext, LeaderSees};
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::{Observed, StaleReads, is_former_primary};
+
+/// Makes the former primary the candidate, if an operator means it. `None`: the request is about the replicas of the group.
+pub async fn take_back(
+    context: &dyn LeaderContext,
+    name: &GroupName,
+    wish: FailoverOptions,
+    by: By,
+) -> Option<Result<WriteReply, WriteError>> {
+    let state = context.state();
+    let group = state.group_named(name.as_str())?;
+    let former = state.former_primary(group)?;
+    let is_meant = match wish.to {
+        Some(to) => to == former,
+        None => has_no_copy(context, &state, group),
+    };
+    if !is_meant || !wish.old_data {
+        return None;
+    }
+    Some(promote(context, name, former, by).await)
+}
+
+/// Whether neither the primary of a half nor a replica has its data.
+fn has_no_copy(context: &dyn LeaderContext, state: &State, group: &Group) -> bool {
+    let seen = context.seen(group.id);
+    let is_down = seen
+        .get(&group.primary)
+        .is_none_or(|sighting| sighting.verdict.is_down());
+    let is_lost = is_down || state.half_data(group) == Some(HalfData::Lost);
+    is_lost
+        && !group
+            .replicas()
+            .any(|(_, member)| member.has_copy() && member.quarantine.is_none())
+}
+
+async fn promote(
+    context: &dyn LeaderContext,
+    name: &GroupName,
+    former: Address,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let mut checked = CheckedChange::new(context, by, "the group");
+    loop {
+        let (term, state) = checked.next_check()?;
+        let group = state.group_named(name.as_str()).ok_or(WriteError::NoSuchGroup)?;
+        let login = InstanceLogin::new(former, &group.config);
+        let facts = look(context, login.clone()).await;
+        let seen = LeaderSees::new(context, term, &state);
+        let groups = BTreeSet::from([group.id]);
+        let mut faults: Vec<String> = against(&state, group, former, &facts).into_iter().collect();
+        let late = seen.proxies(&groups).into_iter().filter(|(_, follows)| !follows);
+        faults.extend(late.map(|(proxy, _)| {
+            format!("proxy {proxy} still sends the keys of both halves to {former}: wait until it follows, or end it")
+        }));
+        let (Ok(facts), []) = (facts, faults.as_slice()) else {
+            return Err(WriteError::RefusedWithCode(format!(
+                "NOGOODSLAVE {}",
+                faults.join("; ")
+            )));
+        };
+        let parted = group.switches.last().map_or(state.header().now, |switch| switch.at);
+        let member = Member {
+            run_id: Some(facts.run_id.clone()),
+            lineage: facts.lineage.clone(),
+            synced: true,
+            non_empty: true,
+            old: Some(OldCopy::Since(parted)),
+            ..Member::default()
+        };
+        let change = PlannedWorkChange::Members {
+            group: group.id,
+            change: MembersChange::TakeBack {
+                address: former,
+                member: Box::new(member),
+            },
+        };
+        if let Some(Applied { revision, outcome }) = checked.propose(Command::Planned { change }).await? {
+            info!(target: "cfgserver::control", group = %name, address = %former, "the former primary is taken back");
+            serve_stale_reads(context, login, term, &facts).await;
+            return Ok(WriteReply::Outcome { outcome, revision });
+        }
+    }
+}
+
+/// Gives an instance the setting back that it had before it was put aside. As a replica it would refuse reads later.
+async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, term: Term, facts: &Facts) {
+    let served = facts.primary_host.parse() == Ok::<Ipv4Addr, _>(Facts::DETACHED_SERVED);
+    if !served || !facts.is_detached() {
+        return;
+    }
+    let fence = Fence {
+        context,
+        process: &facts.run_id,
+        is_wanted: &|_, _| true,
+        limit: Fence::ORDER_LIMIT,
+    };
+    let address = login.address;
+    let set = [(StaleReads::SETTING.to_owned(), "yes".to_owned())];
+    let done = match open_beside(context, (login, term), Fence::ORDER_LIMIT).await {
+        Ok(mut connection) => change_settings(&fence, connection.as_mut(), &set).await.map(|_| ()),
+        Err(error) => Err(error),
+    };
+    if let Err(error) = done {
+        warn!(target: "cfgserver::control", %address, %error, "it goes on refusing stale reads");
+    }
+}
+
+/// What speaks against the former primary.
+fn against(state: &State, group: &Group, former: Address, facts: &Result<Facts, AskError>) -> Option<String> {
+    match facts {
+        Err(error) => Some(format!("{former} is unknown: {error}")),
+        Ok(facts) if facts.loading => Some(format!("{former} is loading its data")),
+        Ok(facts) if facts.keys == 0 => Some(format!("{former} holds {}", count(0, "key"))),
+        Ok(facts) if !is_former_primary(state, group, facts) => Some(format!(
+            "{former} is another process than the former primary, and its data has another history. If it is that instance all the \
+             same: redis-cli -h {} -p {} REPLICAOF 127.0.0.1 0, and again",
+            former.ip, former.port
+        )),
+        Ok(_) => None,
+    }
+}

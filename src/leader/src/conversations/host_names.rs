@@ -1,0 +1,133 @@
+//! Resolves host names, on the leader only. The addresses become replicated state; all other nodes, and everything that
+//! must not wait, use those.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cfgserver_failover::planner::FoundHost;
+use cfgserver_model::{Address, By, Facts, Group, Host, HostName, InstanceLogin, Place};
+use cfgserver_state::State;
+
+use crate::conversations::{LeaderContext, at_once, visits};
+use crate::fleet::FleetRequest;
+use crate::messages::{Monitoring, WriteError, WriteReply};
+
+/// Longest wait for the resolver: less than a forwarded write may take.
+const RESOLVE_LIMIT: Duration = Duration::from_secs(3);
+/// Names of a fleet file that are resolved at the same time. More would spend their time limit waiting for the resolver.
+const RESOLVED_AT_ONCE: usize = 8;
+
+/// Finds out where a host is, for a group. `known` is the address of the member with this name.
+pub async fn look_for_host(
+    context: &dyn LeaderContext,
+    group: &Group,
+    (host, port): (&Host, u16),
+    known: Option<Address>,
+) -> Result<FoundHost, String> {
+    let (ips, is_asked) = match host {
+        Host::Ip(ip) => (vec![*ip], true),
+        Host::Name(name) => {
+            let ips = resolve(context, name).await?;
+            let has_moved = known.is_some_and(|known| !ips.contains(&known.ip));
+            (ips, has_moved)
+        }
+    };
+    let there = match ips.first().filter(|_| is_asked) {
+        Some(ip) => instance_at(context, group, *ip, port).await,
+        None => None,
+    };
+    Ok(FoundHost { ips, there })
+}
+
+async fn resolve(context: &dyn LeaderContext, host: &HostName) -> Result<Vec<IpAddr>, String> {
+    let ips = context.resolve(host, RESOLVE_LIMIT).await?;
+    if ips.is_empty() {
+        return Err("it has no address".to_owned());
+    }
+    Ok(ips)
+}
+
+async fn instance_at(context: &dyn LeaderContext, group: &Group, ip: IpAddr, port: u16) -> Option<(Address, Facts)> {
+    let address = Address::new(ip, port).ok()?;
+    let login = InstanceLogin::new(address, &group.config);
+    // Not on an order connection: opening one would close that of the member that has the address on record.
+    Some((address, visits::look(context, login).await.ok()?))
+}
+
+/// The address of an instance that an operator names: the one on record in its group, or else the resolver's.
+pub(super) async fn locate(
+    context: &dyn LeaderContext,
+    state: &State,
+    group: Option<&Group>,
+    host: &HostName,
+    port: u16,
+) -> Option<Address> {
+    let known = group.and_then(|group| {
+        let joining = || {
+            let membership = state.membership(group.id)?;
+            membership
+                .named(host, port)
+                .filter(|at| membership.joining.contains_key(at))
+        };
+        group.member_named(host, port).or_else(joining)
+    });
+    if known.is_some() || !state.header().shared.resolve_hostnames {
+        return known;
+    }
+    let ips = resolve(context, host).await.ok()?;
+    let addresses: Vec<Address> = ips.into_iter().filter_map(|ip| Address::new(ip, port).ok()).collect();
+    let is_member = |address: &&Address| group.is_some_and(|group| group.has_address(**address));
+    addresses.iter().find(is_member).or(addresses.first()).copied()
+}
+
+/// The request with the addresses of all instances that its fleet gives by name. Names that do not resolve stay unresolved.
+pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, request: &FleetRequest) -> FleetRequest {
+    let mut request = request.clone();
+    let groups = request
+        .fleet
+        .groups
+        .iter_mut()
+        .filter(|(_, wanted)| !wanted.hosts.is_empty());
+    let located = groups.map(|(name, wanted)| async move {
+        let group = state.group_named(name.as_str()).map(AsRef::as_ref);
+        let mut places = wanted.places();
+        for Place { address, host } in &mut places {
+            if let Some(host) = host {
+                let found = locate(context, state, group, host, address.port).await;
+                *address = found.unwrap_or_else(|| Address::unresolved(host.as_str(), address.port));
+            }
+        }
+        wanted.set_places(places);
+    });
+    let located: Vec<_> = located.collect();
+    let () = at_once(RESOLVED_AT_ONCE, located).await;
+    request
+}
+
+/// MONITOR of a host name. Where the group has it already, the address is known without asking.
+pub async fn monitor(context: &dyn LeaderContext, wanted: Monitoring, by: By) -> Result<WriteReply, WriteError> {
+    let state = context.state();
+    if !state.header().shared.resolve_hostnames {
+        return Err(WriteError::Unresolved);
+    }
+    let group = state.group_named(wanted.name.as_str());
+    let known = group.and_then(|group| {
+        let monitored = &group.monitored;
+        let as_monitored = monitored.host.as_ref() == Some(&wanted.host) && monitored.address.port == wanted.port;
+        let member = group.member_named(&wanted.host, wanted.port);
+        member.or(as_monitored.then_some(monitored.address))
+    });
+    let ip = match known {
+        Some(address) => address.ip,
+        None => match resolve(context, &wanted.host).await {
+            Ok(ips) => *ips.first().ok_or(WriteError::Unresolved)?,
+            Err(error) => {
+                tracing::info!(target: "cfgserver::control", host = %wanted.host, %error, "a host name does not resolve");
+                return Err(WriteError::Unresolved);
+            }
+        },
+    };
+    let command = wanted.at(ip);
+    super::check_monitor(context, &command).await?;
+    context.propose(command, by).await
+}

@@ -1,0 +1,167 @@
+//! `CFG REPLICA ADD` and `REMOVE` on the leader: asks the instances, and puts what is wanted into the log.
+//!
+//! What does not live here: what speaks against an instance (`crate::planned_work`), and how it joins (`visits`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_failover::detection::AskError;
+use cfgserver_model::resp::request;
+use cfgserver_model::{Address, By, Group, GroupId, InstanceLogin, Place};
+use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
+use tracing::info;
+
+use crate::conversations::access::{self, Tries};
+use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::context::is_of_group;
+use crate::conversations::visits::read_info;
+use crate::conversations::{LeaderContext, all, host_names};
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::{
+    Access, GroupData, MemberWish, MembersRequest, NewcomerInfo, Newcomers, check_members, setting_value,
+};
+
+/// Notes what instances a group is to have.
+pub(super) async fn change(
+    context: &dyn LeaderContext,
+    request: &MembersRequest,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let mut checked = CheckedChange::new(context, by, "the group");
+    loop {
+        let (_, state) = checked.next_check()?;
+        let group = state.group_named(request.group.as_str()).cloned();
+        let group = group.ok_or(WriteError::NoSuchGroup)?;
+        let request = &located(context, &state, &group, request).await?;
+        let (joining, leaving) = request.wanted(&state, &group);
+        let known = state.membership(group.id);
+        let is_new = |address: &&Address| {
+            let is_on_its_way = known.is_some_and(|known| known.joining.contains_key(*address));
+            !is_on_its_way || request.discard().contains(*address)
+        };
+        let new = joining.iter().filter(is_new);
+        let asked = ask(context, new.map(|address| (group.clone(), *address)).collect()).await;
+        let data = asked.data_of(context, &group);
+        let new = check_members(
+            &state,
+            &group,
+            (&joining, &request.discard()),
+            &leaving,
+            &asked.newcomers,
+            &data,
+        );
+        let mut new = new.map_err(|against| {
+            let lines: Vec<&str> = against.lines.iter().map(|line| line.trim()).collect();
+            let reasons = lines.join("; ").replace(":; ", ": ");
+            WriteError::RefusedWithCode(format!("CANNOTJOIN {reasons}"))
+        })?;
+        let host = request.host.clone().filter(|_| request.wish != MemberWish::Leave);
+        new.hosts.extend(host.map(|host| (request.address, host)));
+        let change = PlannedWorkChange::Members {
+            group: group.id,
+            change: MembersChange::Want(new),
+        };
+        if let Some(Applied { outcome, revision }) = checked.propose(Command::Planned { change }).await? {
+            let (group, address, wish) = (&group.name, request.address, request.wish);
+            info!(target: "cfgserver::control", %group, %address, ?wish, "the instances of a group change");
+            return Ok(WriteReply::Outcome { outcome, revision });
+        }
+    }
+}
+
+/// The request with the address of the instance that it names.
+async fn located(
+    context: &dyn LeaderContext,
+    state: &State,
+    group: &Group,
+    request: &MembersRequest,
+) -> Result<MembersRequest, WriteError> {
+    let (mut request, port) = (request.clone(), request.address.port);
+    if let Some(host) = &request.host {
+        let found = host_names::locate(context, state, Some(group), host, port).await;
+        request.address = found.unwrap_or(request.address);
+    }
+    let (address, host) = (request.address, request.host.clone());
+    let place = Place { address, host };
+    match request.wish {
+        MemberWish::Leave if !is_of_group(state, group, address) => {
+            Err(WriteError::Refused(format!("{place} is no instance of {}", group.name)))
+        }
+        _ if address.is_unresolved() => Err(WriteError::RefusedWithCode(format!(
+            "CANNOTJOIN {}",
+            state.why_unresolved(&place)
+        ))),
+        _ => Ok(request),
+    }
+}
+
+/// What instances replied before they join their groups.
+pub(super) struct Asked {
+    /// Those that are to join.
+    pub(super) newcomers: Newcomers,
+    /// Who may log in at the primaries of their groups, as far as these answer.
+    primaries: BTreeMap<GroupId, Access>,
+}
+
+impl Asked {
+    /// What the new instances of a group must take over.
+    pub(super) fn data_of(&self, context: &dyn LeaderContext, group: &Group) -> GroupData {
+        GroupData {
+            access: self.primaries.get(&group.id).cloned(),
+            ..GroupData::of(context.seen(group.id).get(&group.primary))
+        }
+    }
+}
+
+/// Asks instances that are to join, and the primaries of their groups. Not on order connections: opening one would close that
+/// of a visit.
+pub(super) async fn ask(context: &dyn LeaderContext, joining: Vec<(Arc<Group>, Address)>) -> Asked {
+    let groups: BTreeMap<GroupId, Arc<Group>> = joining.iter().map(|(group, _)| (group.id, group.clone())).collect();
+    let primaries = groups.into_values().map(|group| async move {
+        let login = InstanceLogin::new(group.primary, &group.config);
+        let asked = access::ask(context, login, Vec::new(), Tries::No).await;
+        Some((group.id, asked.ok()?.1))
+    });
+    let primaries: Vec<Option<_>> = all(primaries).await;
+    let primaries: BTreeMap<GroupId, Access> = primaries.into_iter().flatten().collect();
+    let known = &primaries;
+    let asked = joining.into_iter().map(|(group, address)| async move {
+        let login = InstanceLogin::new(address, &group.config);
+        (address, look_at(context, login, known.get(&group.id)).await)
+    });
+    Asked {
+        newcomers: all(asked).await,
+        primaries,
+    }
+}
+
+/// What is to be known of an instance before it joins, or why that is not.
+pub(super) async fn look_at(
+    context: &dyn LeaderContext,
+    login: InstanceLogin,
+    primary: Option<&Access>,
+) -> Result<NewcomerInfo, AskError> {
+    // By names that every version knows.
+    let settings = ["maxmemory", "min-slaves-to-write", "slave-priority", "databases"];
+    let settings = settings.map(|name| request(["CONFIG", "GET", name]));
+    let requests = std::iter::once(request(["INFO"])).chain(settings).collect();
+    let tries = if primary.is_some() { Tries::Yes } else { Tries::No };
+    let (replies, mut access) = access::ask(context, login.clone(), requests, tries).await?;
+    if let Some(primary) = primary {
+        access::try_replica_login(context, login, primary, &mut access).await;
+    }
+    let facts = read_info(replies.first())?;
+    let number = |place: usize| replies.get(place).and_then(setting_value)?.parse::<u64>().ok();
+    Ok(NewcomerInfo {
+        // INFO has it too, since Redis 4. It may be one that CONFIG does not show to this user.
+        max_memory: number(1).unwrap_or(facts.memory.limit),
+        min_replicas: number(2).unwrap_or_default(),
+        priority: number(3),
+        // Compatible servers may have no such setting.
+        databases: number(4)
+            .and_then(|number| number.try_into().ok())
+            .filter(|number| *number > 0),
+        facts,
+        access,
+    })
+}

@@ -1,0 +1,124 @@
+//! Joined pools on the leader: `CFG JOINED`, and what a plan asks of the instances of pools that are to be joined.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use cfgserver_model::pools::{PoolName, StreamCheck};
+use cfgserver_model::resp::request;
+use cfgserver_model::{Address, By, Timestamp};
+use cfgserver_relay::{JoinedAction, JoinedRequest, JoinedStatus, PERMISSIONS_SCRIPT};
+use cfgserver_state::{Command, JoinedChange, Regions, State};
+
+use super::checked_change::CheckedChange;
+use super::{ASK_LIMIT, LeaderContext, all};
+use crate::fleet::{FleetRequest, JoinedInstance, instances_to_be_joined};
+use crate::messages::{WriteError, WriteReply};
+
+pub(super) async fn carry_out(
+    context: &dyn LeaderContext,
+    wanted: &JoinedRequest,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let mut checked = CheckedChange::new(context, by, "the fleet");
+    loop {
+        let (_, state) = checked.next_check()?;
+        let change = change_for(&state, wanted, state.times(context.times()).log).map_err(WriteError::Refused)?;
+        if let Some(change) = change
+            && checked.propose(Command::Joined(change)).await?.is_none()
+        {
+            continue;
+        }
+        let keepers = context.keepers().list(context.now());
+        return WriteReply::document(&JoinedStatus::new(&context.state(), &keepers, wanted.name.as_ref()));
+    }
+}
+
+fn change_for(state: &State, wanted: &JoinedRequest, now: Timestamp) -> Result<Option<JoinedChange>, String> {
+    let Some(name) = wanted.name.clone() else {
+        return Ok(None);
+    };
+    if let JoinedAction::Check(ms) = wanted.action {
+        let check = StreamCheck {
+            pools: checked_pools(state, &name)?,
+            until: Timestamp(now.0.saturating_add(ms)),
+        };
+        if state
+            .joins()
+            .check
+            .as_ref()
+            .is_some_and(|other| other.until > now && other.pools != check.pools)
+        {
+            return Err("other pools are being checked: try again in a minute".to_owned());
+        }
+        return Ok(Some(JoinedChange::Check(Some(check))));
+    }
+    let Some(joined) = state.joins().pools.get(&name) else {
+        return Err(match state.joined_with(&name) {
+            Some((joined, _)) => format!("pool {name} is joined under the name {joined}"),
+            None => format!("no pools are joined under the name {name}"),
+        });
+    };
+    Ok(match &wanted.action {
+        JoinedAction::Show | JoinedAction::Check(_) => None,
+        JoinedAction::Compare => Some(JoinedChange::Compare { name }),
+        JoinedAction::Big => Some(JoinedChange::Big { name }),
+        JoinedAction::Fill(pool) if joined.side_of(pool).is_some() => Some(JoinedChange::Fill {
+            name,
+            pool: pool.clone(),
+        }),
+        JoinedAction::Fill(pool) => {
+            return Err(format!(
+                "{name} has the pools {} and {}, not {pool}",
+                joined.pools[0], joined.pools[1]
+            ));
+        }
+    })
+}
+
+/// The pools that a name stands for: joined ones, one pool, or all that begin with it and a hyphen.
+fn checked_pools(state: &State, name: &PoolName) -> Result<BTreeSet<PoolName>, String> {
+    if Regions::of(state).is_none() {
+        return Err("the fleet has no regions, and so no keeper that could read the streams".to_owned());
+    }
+    let (names, prefix) = (state.pools().map(|pool| pool.name.clone()), format!("{name}-"));
+    let pools: BTreeSet<PoolName> = match state.joins().pools.get(name) {
+        Some(joined) => joined.pools.clone().into(),
+        None if state.pool(name.as_str()).is_some() => [name.clone()].into(),
+        None => names.filter(|pool| pool.as_str().starts_with(&prefix)).collect(),
+    };
+    match pools.is_empty() {
+        true => Err(format!(
+            "there is no pool {name}, and none whose name begins with {prefix}"
+        )),
+        false => Ok(pools),
+    }
+}
+
+/// Asks the instances of pools that the file joins anew.
+pub(super) async fn ask_instances(
+    context: &dyn LeaderContext,
+    state: &State,
+    wanted: &FleetRequest,
+) -> BTreeMap<Address, Result<JoinedInstance, String>> {
+    let asked = instances_to_be_joined(state, wanted)
+        .into_iter()
+        .map(|login| async move {
+            let address = login.address;
+            let script = vec![
+                Bytes::from_static(b"EVAL"),
+                PERMISSIONS_SCRIPT.into(),
+                Bytes::from_static(b"0"),
+            ];
+            let replies = context
+                .links()
+                .ask(login, vec![request(["INFO"]), script], ASK_LIMIT)
+                .await;
+            (
+                address,
+                replies
+                    .map_err(|error| error.to_string())
+                    .and_then(|replies| JoinedInstance::read(&replies)),
+            )
+        });
+    all(asked).await
+}

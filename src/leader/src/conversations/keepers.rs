@@ -1,0 +1,128 @@
+//! Commits which keeper passes the writes of each group on to other regions, while this node leads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_model::resp::request;
+use cfgserver_model::{Age, Group, GroupId, GroupName, InstanceLogin, Instant, Term};
+use cfgserver_state::keepers::Counting;
+use cfgserver_state::{Command, Regions};
+use tracing::{info, warn};
+
+use crate::conversations::{ASK_LIMIT, LeaderContext, all};
+use crate::planned_work::setting_value;
+
+/// Each one is an entry of the log. The others are committed in the next rounds.
+const COMMANDS_MAX: usize = 50;
+/// For so long the `min-replicas-to-write` of a primary is taken as read.
+const WANTED_MS: Age = 30_000;
+
+/// All changes of this time are one entry of the log.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A new leader knows no keeper before that has reported.
+const REPORTED: Duration = Duration::from_secs(5);
+
+/// How many replicas the primaries want, and when they were asked. `None`: the nodes may not read it.
+type WantedReplicas = BTreeMap<GroupId, (Option<u64>, Instant)>;
+
+/// Looks at what keepers report, and commits what follows from that, until this leadership ends.
+pub async fn watch_keepers(context: &dyn LeaderContext, term: Term) {
+    context.sleep(REPORTED).await;
+    let mut wanted = WantedReplicas::new();
+    while context.term() == Some(term) {
+        count(context, &mut wanted).await;
+        look(context).await;
+        let looked_at = context.now();
+        context.sleep(LOOK_EVERY).await;
+        // A node that has stood still has heard nobody: that does not make the keepers silent.
+        if Duration::from_millis(context.now().since(looked_at)) > 2 * LOOK_EVERY {
+            context.sleep(REPORTED).await;
+        }
+    }
+}
+
+/// Finds the groups whose replicas in other regions have to follow the primary itself.
+async fn count(context: &dyn LeaderContext, wanted: &mut WantedReplicas) {
+    let (state, now) = (context.state(), context.now());
+    let keepers: Vec<IpAddr> = {
+        let keepers = context.keepers();
+        keepers.present(now).map(|keeper| keeper.address.ip).collect()
+    };
+    let regions = Regions::of(&state).filter(|_| !keepers.is_empty());
+    let counting: Vec<(&Arc<Group>, Counting)> = regions.map_or_else(Vec::new, |regions| {
+        let with_keepers: BTreeSet<&str> = keepers.iter().map(|keeper| regions.of_ip(*keeper)).collect();
+        let groups = state
+            .groups()
+            .filter(|group| with_keepers.contains(regions.of_ip(group.primary.ip)));
+        let seen = |group| context.seen(group);
+        groups
+            .filter_map(|group| Some((group, Counting::of(group, regions, seen, now)?)))
+            .collect()
+    });
+    let ids: BTreeSet<GroupId> = counting.iter().map(|(group, _)| group.id).collect();
+    wanted.retain(|group, (_, at)| ids.contains(group) && now.since(*at) < WANTED_MS);
+    let unknown = counting.iter().filter(|(group, _)| !wanted.contains_key(&group.id));
+    let asked = unknown.map(|(group, _)| {
+        let login = InstanceLogin::new(group.primary, &group.config);
+        // By the name that every version knows.
+        let asked = vec![request(["CONFIG", "GET", "min-slaves-to-write"])];
+        let replies = context.links().ask(login, asked, ASK_LIMIT);
+        let id = group.id;
+        async move {
+            let replies = replies.await.unwrap_or_default();
+            let number = replies
+                .first()
+                .and_then(setting_value)
+                .and_then(|value| value.parse().ok());
+            (id, (number, now))
+        }
+    });
+    let asked: Vec<_> = all(asked).await;
+    wanted.extend(asked);
+    let needs_others = |(group, counting): &(&Arc<Group>, Counting)| {
+        let wanted = wanted.get(&group.id).and_then(|(wanted, _)| *wanted);
+        counting.needs_others(wanted).then(|| group.name.clone())
+    };
+    let counted: BTreeSet<GroupName> = counting.iter().filter_map(needs_others).collect();
+    context.keepers().count(counted);
+}
+
+async fn look(context: &dyn LeaderContext) {
+    let state = context.state();
+    let news: Vec<Command> = {
+        let (mut keepers, now) = (context.keepers(), context.now());
+        let losses = keepers.losses(&state, now).into_iter();
+        let losses = losses.map(|(group, lost)| Command::LoseWrites { group, lost });
+        let found = keepers.found(&state, now).into_iter();
+        let joined = keepers.joined_changes(&state, now, state.times(context.times()).log);
+        let news = found.take(COMMANDS_MAX).chain(losses.take(COMMANDS_MAX));
+        joined.into_iter().map(Command::Joined).chain(news).collect()
+    };
+    for command in news {
+        if !context.holds_lease() || state.header().level < command.level() {
+            return;
+        }
+        if let Err(error) = context.propose(command, None).await {
+            warn!(target: "cfgserver::control", %error, "what a keeper has found is not committed yet");
+        }
+    }
+    let state = context.state();
+    let known = context.keepers().clone();
+    let keepers = known.changes(&state, context.now());
+    if keepers.is_empty() || !context.holds_lease() {
+        return;
+    }
+    for (group, keeper) in &keepers {
+        let name = state
+            .group(*group)
+            .map(|group| group.name.to_string())
+            .unwrap_or_default();
+        let keeper = keeper.map_or("none".to_owned(), |keeper| keeper.to_string());
+        info!(target: "cfgserver::control", group = name, keeper, "other regions get their data through another keeper");
+    }
+    if let Err(error) = context.propose(Command::Keep { keepers }, None).await {
+        warn!(target: "cfgserver::control", %error, "keepers not committed yet");
+    }
+}

@@ -1,0 +1,195 @@
+//! Looks through the keys of a primary: a sample before a group is split, and all of them when each half deletes those of the other.
+//!
+//! What does not live here: which keys are deleted, and when a part is looked through (`crate::planned_work`).
+
+use bytes::Bytes;
+use cfgserver_failover::detection::databases;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Facts, Group, InstanceLogin, Term};
+use cfgserver_state::State;
+
+use crate::conversations::drain::{logins, read_settings};
+use crate::conversations::standing::open_beside;
+use crate::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
+use crate::fleet::GroupSample;
+use crate::planned_work::{CleanOrder, Cleaned, KeyFate, ScanPlace, key_fate, may_delete};
+
+const OTHER_PROCESS: &str = "another process runs there now";
+
+/// The connection on which a scan goes on: its place means nothing in another process.
+pub type KeptScan = Option<Box<dyn InstanceConnection>>;
+
+/// Looks through a part of the keys of a group, and deletes those that another group has. All on one connection: the keys are
+/// deleted in the process in which they were found.
+pub async fn clean(
+    context: &dyn LeaderContext,
+    term: Term,
+    order: &CleanOrder,
+    kept: &mut KeptScan,
+) -> Result<Cleaned, String> {
+    let state = context.state();
+    let group = state.group(order.group).ok_or("the group is gone")?;
+    let process = order.process.as_ref().ok_or("the group has no known primary")?;
+    let connection = match kept {
+        Some(connection) if connection.facts().run_id == *process => connection,
+        _ => {
+            if !may_act(context, group).await {
+                return Err("this cluster only watches".to_owned());
+            }
+            let login = InstanceLogin::new(group.primary, &group.config);
+            let opened = open_beside(context, (login, term), ASK_LIMIT).await;
+            kept.insert(opened.map_err(|error| error.to_string())?)
+        }
+    };
+    let connection = connection.as_mut();
+    if connection.facts().run_id != *process {
+        return Err(OTHER_PROCESS.to_owned());
+    }
+    let found = scan(&mut Way::On(connection), order.from.as_ref(), order.keys).await?;
+    let Some(Found { place, keys, next }) = found else {
+        return Ok(Cleaned::default());
+    };
+    // The pool may have changed while the keys were read.
+    let state = context.state();
+    let pool = state.pool(order.pool.as_str()).ok_or("the pool is gone")?;
+    let split = pool.splits.get(&order.split).filter(|split| split.is_cleaning());
+    let split = split.ok_or("the split is over")?;
+    let fate = |key: &Bytes| key_fate(pool, split, &group.name, key, order.chars);
+    let unsure = keys.iter().filter(|key| fate(key) == KeyFate::Unsure).count() as u64;
+    let mut unlink = request(["UNLINK"]);
+    unlink.extend(keys.iter().filter(|key| fate(key) == KeyFate::Deleted).cloned());
+    let mut deleted = 0;
+    if unlink.len() > 1 {
+        let is_wanted = |now: &State, _: &Facts| {
+            let present = now.pool(order.pool.as_str());
+            let is_same = present.is_some_and(|present| present.version == pool.version);
+            is_same && may_delete(now, |group| context.seen(group), order, process, context.times().wall)
+        };
+        let fence = Fence {
+            context,
+            process,
+            is_wanted: &is_wanted,
+            limit: ASK_LIMIT,
+        };
+        let requests = [request(["SELECT", &place.database.to_string()]), unlink];
+        deleted = match fence.send(connection, &requests).await {
+            Ok(replies) => match replies.last() {
+                Some(Reply::Integer(number)) => u64::try_from(*number).unwrap_or(0),
+                other => return Err(refusal("UNLINK", other)),
+            },
+            Err(OrderError::OtherProcess { .. }) => return Err(OTHER_PROCESS.to_owned()),
+            Err(OrderError::LeaseLost) => return Err("something has changed meanwhile".to_owned()),
+            Err(error) => return Err(error.to_string()),
+        };
+    }
+    Ok(Cleaned {
+        next,
+        seen: keys.len() as u64,
+        deleted,
+        unsure,
+    })
+}
+
+/// A part of the keys of an instance.
+pub(super) struct Found {
+    place: ScanPlace,
+    pub(super) keys: Vec<Bytes>,
+    /// `None`: there are no more.
+    pub(super) next: Option<ScanPlace>,
+}
+
+/// How a primary is asked.
+enum Way<'a> {
+    /// On connections of their own.
+    Apart(&'a dyn LeaderContext, &'a Group),
+    On(&'a mut dyn InstanceConnection),
+}
+
+impl Way<'_> {
+    async fn ask(&mut self, requests: Vec<Request>) -> Result<Vec<Reply>, String> {
+        let replies = match self {
+            Self::Apart(context, group) => {
+                let login = InstanceLogin::new(group.primary, &group.config);
+                context.links().ask(login, requests, ASK_LIMIT).await
+            }
+            // It changes nothing.
+            Self::On(connection) => connection.send(&requests, &|_| true, ASK_LIMIT).await,
+        };
+        replies.map_err(|error| error.to_string())
+    }
+}
+
+/// So many keys of a primary, from a place on; `None` if it has none.
+async fn scan(way: &mut Way<'_>, from: Option<&ScanPlace>, keys: u64) -> Result<Option<Found>, String> {
+    let databases = read_databases(way.ask(vec![request(["INFO", "keyspace"])]).await?.first())?;
+    let first = || {
+        let cursor = Bytes::from_static(b"0");
+        databases.first().map(|database| ScanPlace {
+            database: *database,
+            cursor,
+        })
+    };
+    let Some(place) = from.cloned().or_else(first) else {
+        return Ok(None);
+    };
+    let mut scan = request(["SCAN"]);
+    scan.push(place.cursor.clone());
+    scan.extend([Bytes::from_static(b"COUNT"), keys.to_string().into()]);
+    let requests = vec![request(["SELECT", &place.database.to_string()]), scan];
+    let replies = way.ask(requests).await?;
+    let Some(Reply::Array(parts)) = replies.last() else {
+        return Err(refusal("SCAN", replies.last()));
+    };
+    let [Reply::Bulk(cursor), Reply::Array(found)] = parts.as_slice() else {
+        return Err(refusal("SCAN", None));
+    };
+    let key = |reply: &Reply| match reply {
+        Reply::Bulk(key) => Some(key.clone()),
+        _ => None,
+    };
+    let next = if &cursor[..] == b"0" {
+        let later = databases.iter().find(|database| **database > place.database);
+        later.map(|database| ScanPlace {
+            database: *database,
+            cursor: cursor.clone(),
+        })
+    } else {
+        Some(ScanPlace {
+            cursor: cursor.clone(),
+            ..place
+        })
+    };
+    let keys = found.iter().filter_map(key).collect();
+    Ok(Some(Found { place, keys, next }))
+}
+
+/// Some keys of a group, if this node may look at them and delete some; and the replicas that its instances need for writes.
+pub(super) async fn sample(context: &dyn LeaderContext, group: &Group, keys: u64) -> Result<GroupSample, String> {
+    // Deletes nothing: it shows whether this user may.
+    let unlink = request(["UNLINK", "cfgserver:no-such-key"]);
+    let mut way = Way::Apart(context, group);
+    if let Some(refused @ Reply::Error(_)) = way.ask(vec![unlink]).await?.first() {
+        return Err(refusal("UNLINK", Some(refused)));
+    }
+    let found = scan(&mut way, None, keys).await?;
+    let settings = read_settings(context, logins(group)).await;
+    let needed = settings.into_values().map(|settings| settings.min_replicas_to_write);
+    Ok(GroupSample {
+        keys: found.map(|found| found.keys).unwrap_or_default(),
+        min_replicas: needed.max().unwrap_or(0),
+    })
+}
+
+fn refusal(command: &str, reply: Option<&Reply>) -> String {
+    match reply {
+        Some(Reply::Error(text)) => format!("{command} is refused: {text}"),
+        _ => format!("the reply to {command} cannot be read"),
+    }
+}
+
+fn read_databases(info: Option<&Reply>) -> Result<Vec<u32>, String> {
+    let Some(Reply::Bulk(info) | Reply::Verbatim(info)) = info else {
+        return Err(refusal("INFO", info));
+    };
+    Ok(databases(&String::from_utf8_lossy(info)).into_keys().collect())
+}

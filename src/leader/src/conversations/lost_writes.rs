@@ -1,0 +1,262 @@
+//! What a stray or former primary has alone: as a replica it deletes that. So the leader reads it before it gives the order.
+//!
+//! ```text
+//! hold writes back -> close connections of clients -> read since the fork -> commit what was lost -> order -> let writes go on
+//! ```
+//!
+//! What does not live here: where the fork is (`cfgserver_failover::planner`), and the files (`cfgserver_node::lost_writes`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_failover::detection::{data_requests_in, number_in};
+use cfgserver_failover::planner::{Surplus, own_writes, surplus_of_replica};
+use cfgserver_model::resp::request;
+use cfgserver_model::text::count;
+use cfgserver_model::{
+    Address, Age, Aof, Facts, Fork, Group, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
+};
+use cfgserver_state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
+
+use crate::conversations::{Fence, Leaver, OrderConnection, OrderError, within};
+
+const REQUEST_LIMIT: Duration = Duration::from_millis(200);
+const COMMIT_LIMIT: Duration = Duration::from_millis(500);
+/// Longer than reading and the order take. A pause that a dead leader leaves ends by itself.
+const HOLD_MS: Age = 10_000;
+
+/// Whether writes are held back, and have to go on after the order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Writes {
+    Held,
+    GoOn,
+}
+
+/// An instance that is about to copy the primary.
+pub struct Leaving<'a> {
+    pub group: &'a Arc<Group>,
+    pub address: Address,
+    /// That of the order which is to follow.
+    pub fence: Fence<'a>,
+}
+
+impl Leaving<'_> {
+    /// Finds out what the instance has alone by the last INFO on `connection`, and commits it.
+    pub async fn account(&self, connection: &mut dyn OrderConnection) -> Writes {
+        let context = self.fence.context;
+        let facts = connection.facts().clone();
+        let is_kept = context.state().header().level >= FORKS_LEVEL;
+        if self.is_new() || !is_kept || !self.fence.may_write(&facts) {
+            return Writes::GoOn;
+        }
+        let primary = context.sightings().sighting(self.group.id, self.group.primary);
+        let primary = primary.and_then(|sighting| sighting.facts);
+        if facts.role == Role::Replica {
+            // A member that it is linked to has all that it has, and is accounted for in its turn. A keeper is reset without that.
+            let is_covered = facts.primary_link_up && facts.primary.is_none_or(|source| self.group.has_address(source));
+            let surplus = surplus_of_replica(self.group, &facts, primary.as_deref());
+            if let Some(surplus) = surplus.filter(|_| !is_covered) {
+                self.report_surplus(surplus).await;
+            }
+            return Writes::GoOn;
+        }
+        let own = own_writes(
+            self.group,
+            self.address,
+            &facts,
+            primary.as_deref(),
+            context.times().wall,
+        );
+        let is_settled = own.is_settled(self.group, self.address);
+        let held = match facts.release.pauses_writes() {
+            true => self.hold(connection).await.map_err(|error| {
+                let refused = "it does not hold its writes back";
+                format!("{refused}: {error}")
+            }),
+            false => Err("Redis before 6.2 cannot hold its writes back".to_owned()),
+        };
+        let writes = if held.is_ok() { Writes::Held } else { Writes::GoOn };
+        let facts = connection.facts();
+        let (loss, saved) = match (&own.from, held) {
+            (Ok(fork), Ok(())) => match self.read(fork).await {
+                (Ok(loss), saved) => (loss, saved),
+                (Err(why), _) => {
+                    // Requests are counted from the start of the process, not from the fork.
+                    let changed = match facts.aof {
+                        Aof::Off => self.changed(&why).await,
+                        Aof::Created | Aof::InUse => None,
+                    };
+                    (changed.unwrap_or_else(|| unknown(&why, bytes_max(facts, fork))), None)
+                }
+            },
+            (Ok(fork), Err(why)) => (unknown(&why, bytes_max(facts, fork)), None),
+            (Err(why), held) => {
+                let since = Fork::of(facts).filter(|_| held.is_ok());
+                match self.read_since_start(why, since.as_ref()).await {
+                    None if is_settled && writes == Writes::Held => return writes,
+                    None => (unknown(why, None), None),
+                    Some(found) => found,
+                }
+            }
+        };
+        let lost = LostWrites {
+            instance: self.address,
+            at: context.times().wall,
+            loss,
+            saved,
+            kept: None,
+            switch: own.switch,
+            run_id: (context.state().header().level >= EVIDENCE_LEVEL).then(|| facts.run_id.clone()),
+        };
+        self.commit(lost).await;
+        writes
+    }
+
+    /// Commits what a replica has received and the new primary has not.
+    async fn report_surplus(&self, Surplus { switch, bytes }: Surplus) {
+        // The report about a former primary or its keeper covers these writes, and says more.
+        let last = self
+            .group
+            .switches
+            .last()
+            .map(|last| last.revision)
+            .filter(|_| bytes.is_none());
+        let is_covered = |known: &Arc<LostWrites>| {
+            known.switch.is_some() && known.switch == switch.or(last) && known.loss.is_possible()
+        };
+        if self.group.lost.as_ref().is_some_and(is_covered) {
+            return;
+        }
+        let why = match bytes {
+            Some(_) => "it was a replica with more than the new primary",
+            None => "it was a replica with a history that the primary may lack",
+        };
+        let lost = LostWrites {
+            instance: self.address,
+            at: self.fence.context.times().wall,
+            loss: unknown(why, bytes),
+            saved: None,
+            kept: None,
+            switch,
+            run_id: None,
+        };
+        self.commit(lost).await;
+    }
+
+    /// What a process has taken since its start, if it is another one than the group knew: what that one had is gone. `None`: nothing.
+    async fn read_since_start(&self, why: &str, start: Option<&Fork>) -> Option<(Loss, Option<SavedWrites>)> {
+        // With its data it has loaded the end of the history that it goes on from.
+        if let Some(start) = start
+            && let (Ok(Loss::Counted(count)), saved) = self.read(start).await
+        {
+            let count = LossCount {
+                at_least: true,
+                ..count
+            };
+            return (count.writes > 0).then_some((Loss::Counted(count), saved));
+        }
+        self.changed(why).await.map(|loss| (loss, None))
+    }
+
+    /// How much a process has written whose stream cannot be read, with the reason. `None`: nothing, or it does not say that.
+    async fn changed(&self, why: &str) -> Option<Loss> {
+        let asked = ["persistence", "commandstats"].map(|section| request(["INFO", section]));
+        let links = self.fence.context.links();
+        let replies = links
+            .ask(self.login(self.address), asked.into(), REQUEST_LIMIT)
+            .await
+            .ok()?;
+        let info = replies.first()?.as_text()?;
+        // The changes since the last save include those that were read from an append-only file.
+        let (taken, what) = match number_in(info, "aof_enabled")? {
+            0 => (number_in(info, "rdb_changes_since_last_save")?, "write"),
+            _ => (data_requests_in(replies.get(1)?.as_text()?), "request"),
+        };
+        let why = format!("{why}, and has taken {} since", count(taken, what));
+        (taken > 0).then(|| unknown(&why, None))
+    }
+
+    /// Whether the group never had the instance. One that was its primary may still get writes when it has left.
+    fn is_new(&self) -> bool {
+        let member = self.group.members.get(&self.address);
+        let was_primary = self.group.switches_from(self.address).next().is_some();
+        member.is_none_or(|member| member.joining) && !was_primary
+    }
+
+    /// Holds writes back, and closes the connections of clients: they look up the primary again. Reads INFO after that.
+    async fn hold(&self, connection: &mut dyn OrderConnection) -> Result<(), OrderError> {
+        let fence = Fence {
+            limit: REQUEST_LIMIT,
+            ..self.fence
+        };
+        let pause = [request(["CLIENT", "PAUSE", &HOLD_MS.to_string(), "WRITE"])];
+        fence.configure(connection, &pause).await?;
+        let kill = ["normal", "pubsub"].map(|kind| request(["CLIENT", "KILL", "TYPE", kind]));
+        match fence.configure(connection, &kill).await {
+            // The order closes them as well, if the user may.
+            Ok(()) | Err(OrderError::Refused(_)) => {}
+            Err(error) => return Err(error),
+        }
+        connection.refresh(REQUEST_LIMIT).await.map(|_| ())
+    }
+
+    /// Counts what was written since the fork, and saves it if this node has a folder for that.
+    async fn read(&self, fork: &Fork) -> (Result<Loss, String>, Option<SavedWrites>) {
+        let context = self.fence.context;
+        let leaver = Leaver {
+            group: self.group.clone(),
+            login: self.login(self.address),
+            fork: fork.clone(),
+            primary: self.login(self.group.primary),
+            now: context.times().wall,
+        };
+        let (count, saved) = context.links().own_writes(leaver).await;
+        (count.and_then(loss), saved)
+    }
+
+    fn login(&self, address: Address) -> InstanceLogin {
+        InstanceLogin::new(address, &self.group.config)
+    }
+
+    async fn commit(&self, lost: LostWrites) {
+        let (group, address) = (&self.group.name, self.address);
+        let text = cfgserver_model::text::lost(&lost.loss);
+        tracing::info!(target: "cfgserver::control", %group, %address, loss = text, "an instance is about to copy the primary");
+        let command = Command::LoseWrites {
+            group: self.group.id,
+            lost,
+        };
+        let context = self.fence.context;
+        let committed = within(context, COMMIT_LIMIT, context.propose(command, None)).await;
+        if !matches!(committed, Some(Ok(_))) {
+            tracing::warn!(target: "cfgserver::control", %group, %address, loss = text, "the history lacks what was lost");
+        }
+    }
+}
+
+/// Lets clients write again. They find a replica, unless the order failed.
+pub async fn let_go_on(connection: &mut dyn OrderConnection, process: &RunId) {
+    if connection.facts().run_id == *process {
+        // The pause ends by itself.
+        let unpause = [request(["CLIENT", "UNPAUSE"])];
+        _ = connection.send(&unpause, &|_| true, REQUEST_LIMIT).await;
+    }
+}
+
+fn unknown(why: &str, bytes_max: Option<u64>) -> Loss {
+    let why = why.into();
+    Loss::Unknown { why, bytes_max }
+}
+
+/// What was lost. An error: nothing but deletions that may be those of expired keys.
+fn loss(count: LossCount) -> Result<Loss, String> {
+    if count.writes == 0 && count.at_least {
+        return Err("it has deleted keys that may have expired".to_owned());
+    }
+    Ok(Loss::Counted(count))
+}
+
+/// What the instance has written since the fork, signs of life included.
+fn bytes_max(facts: &Facts, fork: &Fork) -> Option<u64> {
+    Some((facts.primary_offset + 1).saturating_sub(fork.first))
+}

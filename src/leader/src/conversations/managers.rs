@@ -1,0 +1,90 @@
+//! `SENTINEL SET name mode manage` and its like, while Sentinels of others watch the group: two systems that replace a primary can
+//! choose two different ones. The instances are asked at that moment, since the Sentinels may just have been stopped.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::settings::{self, MODE};
+use cfgserver_model::{Group, GroupName, InstanceLogin, Mode, Setting};
+use cfgserver_state::{Command, State};
+
+use crate::conversations::{ASK_LIMIT, LeaderContext, all};
+use crate::fleet::{SeenSentinels, two_managers};
+use crate::messages::WriteError;
+
+/// The group that a command takes from mode `observe` to `manage`. A client that gives the mode twice insists on it.
+pub fn to_be_managed(state: &State, command: &Command) -> Option<GroupName> {
+    let (Command::Set { name, settings } | Command::Configure { name, settings, .. }) = command else {
+        return None;
+    };
+    let group = state.group_named(name.as_str())?;
+    let mut modes = settings.iter().filter(|setting| settings::is_of(&MODE, setting));
+    let (mode, None) = (modes.next()?, modes.next()) else {
+        return None;
+    };
+    let is_managed = match mode {
+        Setting::Mode(mode) => *mode == Mode::Manage,
+        _ => state.inherited(group).mode == Mode::Manage,
+    };
+    (group.config.mode == Mode::Observe && is_managed).then(|| name.clone())
+}
+
+/// Refuses to manage a group that Sentinels watch.
+pub async fn check_managers(context: &dyn LeaderContext, name: &GroupName) -> Result<(), WriteError> {
+    let state = context.state();
+    let Some(group) = state.group_named(name.as_str()) else {
+        return Ok(());
+    };
+    let hosts = match sentinels_of(context, group).await {
+        SeenSentinels::From(hosts) => hosts,
+        // An instance that does not show its clients decides nothing.
+        SeenSentinels::None | SeenSentinels::Hidden => return Ok(()),
+    };
+    let watched = two_managers(&BTreeMap::from([(name.clone(), hosts)])).unwrap_or_default();
+    Err(WriteError::RefusedWithCode(format!(
+        "WATCHED {watched} To let both act, say it twice: SENTINEL SET {name} mode manage mode manage"
+    )))
+}
+
+async fn sentinels_of(context: &dyn LeaderContext, group: &Arc<Group>) -> SeenSentinels {
+    let asked = group.members.keys().map(|address| {
+        let login = InstanceLogin::new(*address, &group.config);
+        context.links().sentinels(login, ASK_LIMIT)
+    });
+    let seen: Vec<Result<SeenSentinels, _>> = all(asked).await;
+    let seen = seen.iter().flatten();
+    seen.fold(SeenSentinels::None, SeenSentinels::and)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::Timestamp;
+    use cfgserver_state::{Entry, apply};
+
+    use super::*;
+
+    #[test]
+    fn a_client_is_asked_once_before_two_systems_manage_a_group() {
+        let mut state = State::default();
+        let name = GroupName::new("g").unwrap();
+        let monitor = Command::Monitor {
+            name: name.clone(),
+            primary: "10.0.0.1:6379".parse().unwrap(),
+            host: None,
+            quorum: 1,
+            settings: vec![Setting::Mode(Mode::Observe)],
+        };
+        let managed = |state: &State, modes: &[Mode]| {
+            let settings = modes.iter().map(|mode| Setting::Mode(*mode)).collect();
+            let name = name.clone();
+            to_be_managed(state, &Command::Set { name, settings })
+        };
+        assert_eq!(managed(&state, &[Mode::Manage]), None, "there is no such group");
+        apply(&mut state, &Entry::new(monitor, Timestamp(1)));
+        assert_eq!(managed(&state, &[Mode::Manage]), Some(name.clone()));
+        assert_eq!(managed(&state, &[Mode::Manage, Mode::Manage]), None, "it insists");
+        assert_eq!(managed(&state, &[Mode::Observe]), None);
+        assert_eq!(managed(&state, &[]), None);
+    }
+}

@@ -1,0 +1,242 @@
+//! Work on order connections: opening one, reading INFO, giving an order. The engine decides which job runs when
+//! (`crate::leadership`).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cfgserver_failover::planner::{LinkFault, Order, OrderFault, Read, still_stands};
+use cfgserver_model::{Address, Facts, Group, InstanceLogin, Role, RunId, Sighting, Term};
+use cfgserver_state::State;
+use tracing::{debug, info, warn};
+
+use crate::conversations::{
+    Fence, LeaderContext, Leaving, LinkError, OrderConnection, OrderError, UnderWay, Writes, give_way, let_go_on,
+    may_act,
+};
+use crate::leadership::{ConnectionId, Job, News, Owner};
+
+/// Longest wait for a connection, its INFO included.
+const OPEN_LIMIT: Duration = Duration::from_millis(1_000);
+/// Longest wait for INFO on a connection.
+const READ_LIMIT: Duration = Duration::from_millis(500);
+
+/// The result of a job, and its connection.
+pub struct JobDone {
+    pub id: ConnectionId,
+    /// `None` if it could not be opened, or has failed.
+    pub connection: Option<Box<dyn OrderConnection>>,
+    pub news: News,
+}
+
+impl JobDone {
+    fn new(id: ConnectionId, connection: Option<Box<dyn OrderConnection>>, news: News) -> Self {
+        let connection = connection.filter(|_| news.keeps_connection());
+        Self { id, connection, news }
+    }
+
+    pub fn owner(&self) -> Owner {
+        match &self.connection {
+            Some(connection) if connection.is_borrowed() => Owner::Probe,
+            _ => Owner::Leader,
+        }
+    }
+}
+
+/// Opens a connection. For the orders of a failover one is borrowed where no other is let in, or this node has no
+/// descriptor for one.
+pub async fn open_for_orders(
+    context: &dyn LeaderContext,
+    term: Term,
+    id: ConnectionId,
+    group: &Group,
+    may_borrow: bool,
+) -> JobDone {
+    let login = InstanceLogin::new(id.address, &group.config);
+    let mut opened = context.links().open(login.clone(), term, OPEN_LIMIT).await;
+    let not_let_in = matches!(opened, Err(OrderError::Full | OrderError::Link(LinkError::OwnWant(_))));
+    if may_borrow && not_let_in {
+        opened = context.links().borrow(login, term, OPEN_LIMIT).await;
+    }
+    if let Err(OrderError::Replaced { others, generation }) = &opened {
+        give_way(context, others.clone(), *generation).await;
+    }
+    let (connection, facts) = match opened {
+        Ok(connection) => {
+            let facts = connection.facts().clone();
+            (Some(connection), Ok(facts))
+        }
+        Err(error) => (None, Err(link_fault(id, &error))),
+    };
+    JobDone::new(id, connection, News::Opened(facts))
+}
+
+/// Does a job on an open connection.
+pub async fn do_job(
+    context: &dyn LeaderContext,
+    term: Term,
+    id: ConnectionId,
+    mut connection: Box<dyn OrderConnection>,
+    job: Job,
+) -> JobDone {
+    let news = match job {
+        Job::Read => {
+            let read = connection.refresh(READ_LIMIT).await;
+            News::Read(read.map_err(|error| link_fault(id, &error)))
+        }
+        Job::Order { run_id, order } => {
+            News::Answered(give(context, term, id, connection.as_mut(), &run_id, order).await)
+        }
+    };
+    JobDone::new(id, Some(connection), news)
+}
+
+async fn give(
+    context: &dyn LeaderContext,
+    term: Term,
+    id: ConnectionId,
+    connection: &mut dyn OrderConnection,
+    run_id: &RunId,
+    order: Order,
+) -> Result<Option<Facts>, OrderFault> {
+    // A hand-over waits for all of it: also for clients that can write again.
+    let _under_way = UnderWay::new(context);
+    let state = context.state();
+    let known = state.group(id.group);
+    if let Some(group) = known
+        && !may_act(context, group).await
+    {
+        return Err(OrderFault::LeaseLost);
+    }
+    let group = known.map_or_else(|| id.group.to_string(), |group| group.name.to_string());
+    // Of the group as the order was planned: the history has what changed there.
+    let revision = known.map_or(0, |group| group.version);
+    info!(target: "cfgserver::control", %group, revision, address = %id.address, %order, "order");
+    // Its role may have changed since it was read last. A former primary gets its order even if INFO fails.
+    if matches!(order, Order::Follow { .. } | Order::Hold)
+        && let Err(error) = connection.refresh(READ_LIMIT).await
+        && order.is_for_replicas()
+    {
+        return Err(order_fault(&error));
+    }
+    let fence = Fence {
+        context,
+        process: run_id,
+        is_wanted: &|state, facts| {
+            let (sightings, wall) = (context.seen(id.group), context.times().wall);
+            is_wanted(state, &sightings, Read { facts, wall }, id, (run_id, &order))
+        },
+        limit: Fence::ORDER_LIMIT,
+    };
+    let leaving = known.map(|group| Leaving {
+        group,
+        address: id.address,
+        fence,
+    });
+    let writes = match (leaving, &order) {
+        (Some(leaving), Order::Follow { .. }) => leaving.account(connection).await,
+        _ => Writes::GoOn,
+    };
+    let given = AtomicBool::new(false);
+    let may_leave = |facts: &Facts| {
+        let may_write = fence.may_write(facts);
+        if may_write {
+            let repeated = given.swap(true, Ordering::Relaxed);
+            debug!(
+                target: "cfgserver::order", group = id.group.0, term, address = %id.address, %run_id, %order, repeated, "leaves"
+            );
+            context.order_leaves(&order);
+        }
+        may_write
+    };
+    let result = connection.execute(&order, run_id, &may_leave, Fence::ORDER_LIMIT).await;
+    if writes == Writes::Held {
+        let_go_on(connection, run_id).await;
+    }
+    match &result {
+        Ok(_) => {
+            info!(target: "cfgserver::control", %group, revision, address = %id.address, %order, "order carried out");
+            context.order_carried_out(&order);
+        }
+        Err(error) => {
+            warn!(
+                target: "cfgserver::control", %group, revision, address = %id.address, %order, %error, "order failed"
+            );
+        }
+    }
+    result.map_err(|error| order_fault(&error))
+}
+
+/// *One leader orders*: whether the group still wants an order, by the state, the sightings and the last INFO of this moment.
+fn is_wanted(
+    state: &State,
+    sightings: &BTreeMap<Address, Sighting>,
+    read: Read<'_>,
+    id: ConnectionId,
+    (run_id, order): (&RunId, &Order),
+) -> bool {
+    // The replica was promoted after the order was planned. No other instance has the writes that it accepted since.
+    if order.is_for_replicas() && read.facts.role == Role::Primary {
+        return false;
+    }
+    let group = state.group(id.group);
+    group.is_some_and(|group| still_stands(group, sightings, id.address, read, run_id, order))
+}
+
+fn link_fault(id: ConnectionId, error: &OrderError) -> LinkFault {
+    debug!(target: "cfgserver::control", group = %id.group, address = %id.address, %error, "order link failed");
+    match error {
+        OrderError::Link(LinkError::Refused) => LinkFault::Refused,
+        _ => LinkFault::Failed,
+    }
+}
+
+fn order_fault(error: &OrderError) -> OrderFault {
+    match error {
+        OrderError::OtherProcess { .. } => OrderFault::OtherProcess,
+        OrderError::LeaseLost | OrderError::Replaced { .. } => OrderFault::LeaseLost,
+        OrderError::Refused(text) => OrderFault::Refused(text.as_str().into()),
+        OrderError::Link(LinkError::Refused) => OrderFault::Unreachable,
+        OrderError::Link(_) | OrderError::Full | OrderError::Info(_) => OrderFault::Unknown,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_failover::detection::parse_info;
+    use cfgserver_model::{GroupName, Timestamp};
+    use cfgserver_state::{Command, Entry, apply};
+
+    use super::*;
+
+    #[test]
+    fn an_order_needs_a_group_that_wants_it() {
+        let (name, wall) = (GroupName::new("g").unwrap(), Timestamp(1));
+        let address = Address::new([10, 0, 0, 1].into(), 6379).unwrap();
+        let mut state = State::default();
+        let command = Command::Monitor {
+            host: None,
+            name: name.clone(),
+            primary: address,
+            quorum: 1,
+            settings: Vec::new(),
+        };
+        apply(&mut state, &Entry::new(command, wall));
+        let id = ConnectionId {
+            group: state.group_named("g").unwrap().id,
+            address,
+            serial: 1,
+        };
+        let facts = parse_info(b"run_id:a\r\nrole:master\r\n").unwrap();
+        let wants = |state: &State, order: &Order| {
+            let read = Read { facts: &facts, wall };
+            is_wanted(state, &BTreeMap::new(), read, id, (&facts.run_id, order))
+        };
+        assert!(wants(&state, &Order::Unpause));
+        assert!(!wants(&state, &Order::Promote), "no failover is open");
+        let command = Command::Remove { name };
+        apply(&mut state, &Entry::new(command, wall));
+        assert!(!wants(&state, &Order::Unpause), "the group is gone");
+    }
+}

@@ -1,0 +1,149 @@
+//! Gives the orders of a step to nodes of a Redis Cluster.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use cfgserver_model::resp::request;
+use cfgserver_model::{Address, Age, Facts, GroupConfig, InstanceLogin, Instant, PromotionKind, RedisCluster, Term};
+use cfgserver_redis_cluster::{ClusterOrder, OrderKind};
+use cfgserver_state::State;
+use tracing::{info, warn};
+
+use crate::conversations::drain::read_settings;
+use crate::conversations::standing::{may_act_on, open_beside};
+use crate::conversations::{ASK_LIMIT, Fence, LeaderContext, OrderError, Request, access, all};
+use crate::planned_work::{Admission, Joined};
+
+/// An order that is later goes by a picture that may be wrong by now, and a promotion could outlast its place on record.
+const PICTURE_MS_MAX: Age = 4_000;
+
+/// The orders of one step. They are written only while the record is the one that the step was planned on, or has made.
+pub(super) struct Orders<'a> {
+    pub(super) context: &'a dyn LeaderContext,
+    pub(super) term: Term,
+    pub(super) cluster: &'a RedisCluster,
+    pub(super) config: &'a GroupConfig,
+    /// When the step was planned.
+    pub(super) planned_at: Instant,
+    /// Whether an order may have reached its node.
+    pub(super) was_sent: AtomicBool,
+}
+
+fn of_words(words: Vec<String>) -> Request {
+    words.into_iter().map(Bytes::from).collect()
+}
+
+impl Orders<'_> {
+    fn login(&self, address: Address) -> InstanceLogin {
+        InstanceLogin::new(address, self.config)
+    }
+
+    /// What speaks against orders that the picture does not show: another cluster of cfgserver acts, or clients could not log in at
+    /// the next primary.
+    pub(super) async fn against(&self, orders: &[ClusterOrder]) -> Option<String> {
+        let logins = orders.iter().map(|order| self.login(order.address)).collect();
+        if !orders.is_empty() && !may_act_on(self.context, || logins).await {
+            return Some(format!("cfgserver {}", self.context.state().header().standing));
+        }
+        let (order, primary) = orders.iter().find_map(|order| match order.kind {
+            OrderKind::Promote {
+                kind: PromotionKind::Planned,
+                primary,
+            } => Some((order, primary)),
+            _ => None,
+        })?;
+        let settings = read_settings(self.context, vec![self.login(order.address), self.login(primary)]).await;
+        let why = settings.get(&order.address)?.lacks_users(settings.get(&primary)?)?;
+        Some(format!("{} {why}", order.address))
+    }
+
+    /// Gives all orders at the same time. The error is the first failure, for people.
+    pub(super) async fn give(&self, orders: &[ClusterOrder]) -> Result<(), String> {
+        let given = orders.iter().map(|order| async move {
+            let (name, address, what) = (&self.cluster.name, order.address, &order.kind);
+            let done = self.give_one(order).await;
+            match &done {
+                Ok(()) => info!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, "order given"),
+                Err(error) => warn!(target: "cfgserver::control", redis_cluster = %name, %address, order = %what, error, "order failed"),
+            }
+            done.map_err(|error| format!("{what} at {address} failed: {error}"))
+        });
+        let given: Vec<Result<(), String>> = all(given).await;
+        given.into_iter().collect()
+    }
+
+    async fn give_one(&self, order: &ClusterOrder) -> Result<(), String> {
+        let admission = match order.kind {
+            OrderKind::Join { primary, .. } => {
+                let joined = Joined {
+                    config: self.config,
+                    primary,
+                    has_replicas: true,
+                };
+                access::admission(self.context, joined, order.address, primary).await?
+            }
+            _ => Admission::default(),
+        };
+        let admitted: Vec<Request> = admission.requests.iter().cloned().map(of_words).collect();
+        let saved = admission.saves_users.then(|| request(["ACL", "SAVE"]));
+        // Each on a connection of its own: a new password ends the login of the one before.
+        for requests in [admitted, Vec::from_iter(saved)]
+            .iter()
+            .filter(|requests| !requests.is_empty())
+        {
+            self.send(order, requests).await.map_err(|error| error.to_string())?;
+        }
+        if !admission.requests.is_empty() {
+            // Without a configuration file the spare has its passwords until its next start.
+            _ = self.send(order, &[request(["CONFIG", "REWRITE"])]).await;
+        }
+        if matches!(order.kind, OrderKind::Join { .. } | OrderKind::Found) {
+            self.empty_files(order).await;
+        }
+        match self.send(order, &[of_words(order.kind.words())]).await {
+            Ok(()) if order.kind == OrderKind::Reset => {
+                self.empty_files(order).await;
+                Ok(())
+            }
+            // Redis 7.2 and later tell each other whom they have forgotten.
+            Err(OrderError::Refused(why))
+                if matches!(order.kind, OrderKind::Forget(_)) && why.contains("Unknown node") =>
+            {
+                Ok(())
+            }
+            sent => sent.map_err(|error| error.to_string()),
+        }
+    }
+
+    /// `CLUSTER RESET` deletes the keys of a replica only in memory, whoever has ordered it. The next start would bring them back, in
+    /// slots of other nodes. A node that refuses this is used all the same: `close` lists such keys.
+    async fn empty_files(&self, order: &ClusterOrder) {
+        for kind in [OrderKind::SaveEmpty, OrderKind::RewriteEmpty] {
+            let words = of_words(kind.words());
+            if let Err(OrderError::Refused(error)) = self.send(&ClusterOrder { kind, ..order.clone() }, &[words]).await
+            {
+                warn!(target: "cfgserver::control", address = %order.address, error, "its files may still have former keys");
+            }
+        }
+    }
+
+    async fn send(&self, order: &ClusterOrder, requests: &[Request]) -> Result<(), OrderError> {
+        let context = self.context;
+        let is_wanted = |state: &State, facts: &Facts| {
+            context.now().since(self.planned_at) <= PICTURE_MS_MAX
+                && order.kind.fits(facts)
+                && state.wants_orders(self.cluster, context.times().wall)
+        };
+        let fence = Fence {
+            context,
+            process: &order.process,
+            is_wanted: &is_wanted,
+            limit: Fence::ORDER_LIMIT,
+        };
+        let mut connection = open_beside(context, (self.login(order.address), self.term), ASK_LIMIT).await?;
+        let sent = fence.configure(connection.as_mut(), requests).await;
+        let was_held = matches!(sent, Err(OrderError::LeaseLost | OrderError::OtherProcess { .. }));
+        self.was_sent.fetch_or(!was_held, Ordering::Relaxed);
+        sent
+    }
+}

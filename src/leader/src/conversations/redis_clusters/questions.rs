@@ -1,0 +1,308 @@
+//! Asks all nodes of a Redis Cluster, and draws the picture.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_failover::detection::{
+    connection_ages, explained, parse_cluster_info, parse_cluster_nodes, parse_cluster_settings, parse_migrations,
+};
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{
+    Address, Age, AtomicWay, ClusterPicture, GroupConfig, HostName, HostPort, InstanceLogin, Instant, NodeAnswers,
+    RedisCluster,
+};
+use cfgserver_redis_cluster::{ClusterSightings, NoAnswer, draw};
+
+use crate::conversations::visits::read_info;
+use crate::conversations::{LeaderContext, LinkError, OrderError, QuestionConnection, Request, access, all};
+use crate::planned_work::Joined;
+
+/// Longest wait for a node: a silent one holds up the picture of all others.
+const LIMIT: Duration = Duration::from_millis(800);
+const RESOLVE_LIMIT: Duration = Duration::from_millis(500);
+/// How often addresses that the answers name are asked in one round.
+const ROUNDS_MAX: usize = 3;
+/// For so long the logins of an idle spare that fitted are not read again: that takes four connections.
+const ADMITTED_MS: Age = 60_000;
+
+/// The connections to the nodes of one Redis Cluster, and what they have answered.
+pub(super) struct Questions {
+    pub(super) config: GroupConfig,
+    pub(super) sightings: ClusterSightings,
+    connections: BTreeMap<Address, Box<dyn QuestionConnection>>,
+    /// Where the seeds are, while nodes are missing.
+    seeds: BTreeSet<Address>,
+    /// When the logins of each spare were last found to fit.
+    admitted: BTreeMap<Address, Instant>,
+}
+
+type Asked<T> = (Address, Option<Box<dyn QuestionConnection>>, T);
+
+impl Questions {
+    pub(super) fn new(config: GroupConfig, sightings: ClusterSightings) -> Self {
+        Self {
+            config,
+            sightings,
+            connections: BTreeMap::new(),
+            seeds: BTreeSet::new(),
+            admitted: BTreeMap::new(),
+        }
+    }
+
+    /// Whether a node has stopped answering, or replies otherwise to `CLUSTER INFO` than it did. That costs a node next to nothing.
+    pub(super) async fn has_news(&mut self) -> bool {
+        let sightings = &self.sightings;
+        let asked = std::mem::take(&mut self.connections).into_iter();
+        let asked = asked.map(|(address, mut connection)| async move {
+            if sightings.answers_at(address).is_none() {
+                return (address, Some(connection), false);
+            }
+            let Ok(replies) = connection.ask(&[request(["CLUSTER", "INFO"])], LIMIT).await else {
+                return (address, None, true);
+            };
+            let info = replies.first().and_then(Reply::as_text).and_then(parse_cluster_info);
+            let is_same = info.is_some_and(|info| sightings.is_unchanged(address, &info));
+            (address, Some(connection), !is_same)
+        });
+        let asked: Vec<Asked<bool>> = all(asked).await;
+        let mut has_news = false;
+        for (address, connection, is_new) in asked {
+            self.connections
+                .extend(connection.map(|connection| (address, connection)));
+            has_news |= is_new;
+        }
+        has_news
+    }
+
+    /// Asks every node everything.
+    pub(super) async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> ClusterPicture {
+        let mut asked = BTreeSet::new();
+        for _ in 0..ROUNDS_MAX {
+            let new: BTreeSet<Address> = self.addresses(cluster).difference(&asked).copied().collect();
+            if new.is_empty() {
+                break;
+            }
+            self.ask(context, &new).await;
+            asked.extend(new);
+        }
+        self.sightings.keep_addresses(&asked);
+        self.connections.retain(|address, _| asked.contains(address));
+        let mut picture = draw(cluster, &mut self.sightings, context.now());
+        picture.unadmitted = self.unadmitted(context, cluster, &picture).await;
+        // The next look finds nodes that are back at other addresses.
+        self.seeds = match picture.nodes.values().any(|node| node.missing_ms().is_some()) {
+            true => resolve_seeds(context, &cluster.config.seeds)
+                .await
+                .into_values()
+                .flatten()
+                .flatten()
+                .collect(),
+            false => BTreeSet::new(),
+        };
+        picture
+    }
+
+    /// The spares that could not get the logins of the primaries, each with the reason.
+    async fn unadmitted(
+        &mut self,
+        context: &dyn LeaderContext,
+        cluster: &RedisCluster,
+        picture: &ClusterPicture,
+    ) -> BTreeMap<Address, String> {
+        let replacing = cluster.work.replacing.as_ref();
+        let joins = |address: &Address| replacing.is_some_and(|replacing| replacing.spare_address == *address);
+        self.admitted
+            .retain(|address, at| picture.at.since(*at) < ADMITTED_MS && !joins(address));
+        let primaries = picture.primaries().filter(|(.., node)| node.is_up());
+        let is_other = |shard| replacing.is_none_or(|replacing| replacing.shard != shard);
+        let Some((.., primary)) = primaries.min_by_key(|(shard, ..)| is_other(*shard)) else {
+            return BTreeMap::new();
+        };
+        let joined = Joined {
+            config: &self.config,
+            primary: primary.address,
+            has_replicas: true,
+        };
+        let due = picture.outside.iter().filter(|(address, answers)| {
+            !self.admitted.contains_key(address) && answers.as_ref().is_ok_and(|answers| answers.view.others.is_empty())
+        });
+        let asked = due.map(|(address, _)| async move { (*address, access::refusal(context, joined, *address).await) });
+        let asked: Vec<(Address, Option<String>)> = all(asked).await;
+        let mut unadmitted = BTreeMap::new();
+        for (address, refusal) in asked {
+            match refusal {
+                Some(why) => _ = unadmitted.insert(address, why),
+                None => _ = self.admitted.insert(address, picture.at),
+            }
+        }
+        unadmitted
+    }
+
+    /// Where nodes are on record, where they have answered, and where the known ones look for the others.
+    fn addresses(&self, cluster: &RedisCluster) -> BTreeSet<Address> {
+        let known = self.sightings.answering();
+        let known = known.filter(|(_, answers)| cluster.nodes.contains_key(&answers.view.id));
+        let (mut addresses, mut told) = (self.seeds.clone(), BTreeSet::new());
+        for (address, answers) in known {
+            addresses.insert(address);
+            told.extend(answers.view.others.values().filter_map(|line| line.address));
+        }
+        let recorded = cluster.nodes.values().map(|node| node.address);
+        addresses.extend(
+            recorded
+                .chain(cluster.outsiders())
+                .chain(told.into_iter().take(RedisCluster::NODES_MAX)),
+        );
+        addresses
+    }
+
+    /// Asks these addresses everything.
+    pub(super) async fn ask(&mut self, context: &dyn LeaderContext, addresses: &BTreeSet<Address>) {
+        let asked = addresses.iter().map(|address| {
+            let (login, connection) = (
+                InstanceLogin::new(*address, &self.config),
+                self.connections.remove(address),
+            );
+            let last = self.sightings.answers_at(*address);
+            ask_node(
+                context,
+                login,
+                connection,
+                last.and_then(|last| last.facts.release.atomic_way()),
+            )
+        });
+        let asked: Vec<Asked<_>> = all(asked).await;
+        for (address, connection, answers) in asked {
+            self.connections
+                .extend(connection.map(|connection| (address, connection)));
+            self.sightings.put(address, answers);
+        }
+    }
+}
+
+async fn ask_node(
+    context: &dyn LeaderContext,
+    login: InstanceLogin,
+    kept: Option<Box<dyn QuestionConnection>>,
+    mut way: Option<AtomicWay>,
+) -> Asked<Result<NodeAnswers, NoAnswer>> {
+    let usual: Vec<Request> = vec![
+        request(["INFO"]),
+        request(["CLUSTER", "INFO"]),
+        request(["CLUSTER", "NODES"]),
+        request(["CONFIG", "GET", "cluster-*"]),
+        request(["CLIENT", "LIST", "TYPE", "slave"]),
+    ];
+    let (address, mut kept) = (login.address, kept);
+    loop {
+        let was_kept = kept.is_some();
+        let migrations = way.map(|way| match way {
+            AtomicWay::Redis => request(["CLUSTER", "MIGRATION", "STATUS", "ALL"]),
+            AtomicWay::Valkey => request(["CLUSTER", "GETSLOTMIGRATIONS"]),
+        });
+        let requests = Vec::from_iter(usual.iter().cloned().chain(migrations));
+        let asked = async {
+            let mut connection = match kept.take() {
+                Some(connection) => connection,
+                None => context.links().open_for_questions(login.clone(), LIMIT).await?,
+            };
+            let replies = connection.ask(&requests, LIMIT).await?;
+            Ok::<_, OrderError>((connection, replies))
+        };
+        match asked.await {
+            Ok((connection, replies)) => {
+                let answers = read(&replies, context.now());
+                // The first answers show which release it runs.
+                let found = answers
+                    .as_ref()
+                    .ok()
+                    .and_then(|answers| answers.facts.release.atomic_way());
+                if way.is_none() && found.is_some() {
+                    (way, kept) = (found, Some(connection));
+                    continue;
+                }
+                // A login that was refused is tried again on the next connection.
+                return (address, answers.is_ok().then_some(connection), answers);
+            }
+            // Servers close idle connections, and those of users whose rights change.
+            Err(OrderError::Link(LinkError::Closed)) if was_kept => {}
+            Err(error) => return (address, None, Err(no_answer(&error))),
+        }
+    }
+}
+
+fn no_answer(error: &OrderError) -> NoAnswer {
+    match error {
+        OrderError::Link(LinkError::Auth(_) | LinkError::Certificate(_)) => {
+            NoAnswer::Unreadable(format!("refuses the login: {error}").into())
+        }
+        OrderError::Link(LinkError::Protocol(_) | LinkError::OwnWant(_)) | OrderError::Full => {
+            NoAnswer::Unreadable(format!("cannot be asked: {error}").into())
+        }
+        _ => NoAnswer::Missing(format!("does not answer: {error}").into()),
+    }
+}
+
+/// The answers in the replies to the questions of [`ask_node`].
+fn read(replies: &[Reply], at: Instant) -> Result<NodeAnswers, NoAnswer> {
+    let unreadable = |why: String| NoAnswer::Unreadable(why.into());
+    let text = |place: usize, command: &str, right: &str| match replies.get(place) {
+        Some(Reply::Error(why)) if why.starts_with("NOPERM") => Err(unreadable(format!(
+            "refuses {command}: allow the user of the nodes {right} there"
+        ))),
+        Some(Reply::Error(why)) if why.starts_with("NOAUTH") => Err(unreadable(
+            "asks for a login: set auth-pass in its section of the fleet file".to_owned(),
+        )),
+        Some(Reply::Error(why)) => Err(unreadable(format!("refuses {command}: {}", explained(why)))),
+        reply => reply
+            .and_then(Reply::as_text)
+            .ok_or_else(|| unreadable(format!("replies no text to {command}"))),
+    };
+    text(0, "INFO", "+info")?;
+    let facts = read_info(replies.first()).map_err(|error| unreadable(error.to_string()))?;
+    if !facts.cluster_enabled {
+        return Err(NoAnswer::Missing(
+            "is no node of a Redis Cluster: it lacks cluster-enabled yes".into(),
+        ));
+    }
+    let info = parse_cluster_info(text(1, "CLUSTER INFO", "+cluster")?);
+    let info = info.ok_or_else(|| unreadable("its reply to CLUSTER INFO cannot be read".to_owned()))?;
+    let view = parse_cluster_nodes(text(2, "CLUSTER NODES", "+cluster")?);
+    let migrations = replies.get(5).map(parse_migrations).unwrap_or_default();
+    Ok(NodeAnswers {
+        at,
+        facts: Arc::new(facts),
+        view: view.map_err(|error| unreadable(error.to_string()))?,
+        settings: replies.get(3).map(parse_cluster_settings).unwrap_or_default(),
+        replica_ages: replies.get(4).and_then(connection_ages),
+        migrates: info.migrations > 0 || migrations.iter().any(|one| one.is_running),
+        migrations,
+        info,
+    })
+}
+
+/// The addresses of each seed, or why it has none.
+pub(super) async fn resolve_seeds(
+    context: &dyn LeaderContext,
+    seeds: &[String],
+) -> BTreeMap<String, Result<Vec<Address>, String>> {
+    let resolved = seeds.iter().map(|seed| async move {
+        let resolve = async {
+            let place = seed.parse::<HostPort>().map_err(|error| error.to_string())?;
+            let ips = match place.ip() {
+                Some(ip) => vec![ip],
+                None => {
+                    let host = HostName::new(&place.host).map_err(|error| error.to_string())?;
+                    context.resolve(&host, RESOLVE_LIMIT).await?
+                }
+            };
+            Ok(ips
+                .into_iter()
+                .filter_map(|ip| Address::new(ip, place.port).ok())
+                .collect())
+        };
+        (seed.clone(), resolve.await)
+    });
+    all(resolved).await
+}

@@ -1,0 +1,142 @@
+//! What operators ask of the leader about Redis Clusters. Each request asks the nodes anew: the last picture may be seconds old.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_model::{By, ClusterPicture, GroupConfig, InstanceLogin, RedisCluster, RedisClusterName, settings};
+use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, SlotFindings, check_request};
+use cfgserver_state::{Command, RedisClusterChange, Rejection, State};
+use tracing::info;
+
+use super::calls::{Calls, KeptLinks};
+use super::questions::Questions;
+use super::sizes::measure;
+use super::slot_views::describe_open;
+use super::watch::scene;
+use crate::conversations::checked_change::{Applied, CheckedChange};
+use crate::conversations::{LeaderContext, all, visits, within};
+use crate::messages::{WriteError, WriteReply};
+
+/// Longest time for which `SENTINEL MONITOR` asks the instance.
+const MONITOR_LIMIT: Duration = Duration::from_millis(500);
+
+/// Carries out `CFG REDIS-CLUSTER`.
+pub(crate) async fn request(
+    context: &dyn LeaderContext,
+    request: &ClusterRequest,
+    by: By,
+) -> Result<WriteReply, WriteError> {
+    let name = &request.name;
+    let mut checked = CheckedChange::new(context, by, "the Redis Cluster");
+    loop {
+        let (_, state) = checked.next_check()?;
+        let cluster = state.redis_cluster(name.as_str());
+        let cluster = cluster.ok_or_else(|| WriteError::Refused(format!("there is no Redis Cluster {name}")))?;
+        // The addresses that the request names are asked like spares.
+        let mut wider = RedisCluster::clone(cluster);
+        match &request.action {
+            ClusterAction::Promote(_) | ClusterAction::Close { .. } | ClusterAction::Reshard(_) => {}
+            ClusterAction::Replace { by, .. } => wider.work.freed.extend(by),
+            ClusterAction::Takeover { at } => wider.work.freed.extend(at),
+        }
+        let picture = fresh_picture(context, &state, &wider).await;
+        let found = ask_about_slots(context, &state, cluster, &picture, &request.action).await;
+        let (plan, work) = {
+            let (scene, known) = (scene(context, &state, cluster, &picture), context.redis_clusters());
+            check_request(&scene, &request.action, (context.node(), &known.witnesses), &found)
+        };
+        if !request.check && !plan.refused.is_empty() {
+            let reasons = plan.refused.join("; ");
+            return Err(WriteError::RefusedWithCode(format!("CANNOTCHANGE {reasons}")));
+        }
+        if request.check || !plan.changes {
+            return WriteReply::document(&plan);
+        }
+        let change = RedisClusterChange::Work {
+            on: cluster.version,
+            work: Box::new(work),
+        };
+        let name = name.clone();
+        if let Some(Applied { revision, .. }) = checked.propose(Command::RedisCluster { name, change }).await? {
+            let (action, reason) = (&request.action, &request.reason);
+            info!(target: "cfgserver::control", revision, redis_cluster = plan.name, ?action, reason, "work begins");
+            return WriteReply::document(&plan);
+        }
+    }
+}
+
+async fn ask_about_slots(
+    context: &dyn LeaderContext,
+    state: &State,
+    cluster: &RedisCluster,
+    picture: &ClusterPicture,
+    action: &ClusterAction,
+) -> SlotFindings {
+    let (config, kept) = (&state.config_of(&cluster.config), &KeptLinks::default());
+    let calls = Calls { context, config, kept };
+    let found = match action {
+        ClusterAction::Close { .. } => describe_open(calls, picture).await,
+        ClusterAction::Reshard(by) => measure(calls, picture, *by).await.map(|sizes| SlotFindings {
+            sizes,
+            ..SlotFindings::default()
+        }),
+        _ => Ok(SlotFindings::default()),
+    };
+    found.unwrap_or_else(|stop| SlotFindings {
+        fault: Some(stop.to_string()),
+        ..SlotFindings::default()
+    })
+}
+
+async fn fresh_picture(context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> ClusterPicture {
+    let sightings = context.redis_clusters().sightings(&cluster.name);
+    let mut questions = Questions::new(state.config_of(&cluster.config), sightings);
+    questions.look(context, cluster).await
+}
+
+/// The pictures of these Redis Clusters as they are now.
+pub(crate) async fn fresh_pictures<'a>(
+    context: &dyn LeaderContext,
+    state: &'a State,
+    clusters: Vec<&'a Arc<RedisCluster>>,
+) -> BTreeMap<RedisClusterName, Arc<ClusterPicture>> {
+    let asked = clusters.into_iter().map(|cluster| async move {
+        let picture = fresh_picture(context, state, cluster).await;
+        (cluster.name.clone(), Arc::new(picture))
+    });
+    all(asked).await
+}
+
+/// Refuses to make a group of a node of a Redis Cluster. An instance that does not answer in time is accepted.
+pub async fn check_monitor(context: &dyn LeaderContext, command: &Command) -> Result<(), WriteError> {
+    let (Command::Monitor {
+        name,
+        primary,
+        settings,
+        ..
+    }
+    | Command::Configure {
+        name,
+        primary,
+        settings,
+        ..
+    }) = command
+    else {
+        return Ok(());
+    };
+    let state = context.state();
+    let is_taken = state.group_at(*primary).is_some() && state.quarantined_at(*primary).is_none();
+    if state.group_named(name.as_str()).is_some() || is_taken {
+        return Ok(());
+    }
+    let defaults = state.defaults().map(|defaults| defaults.settings.as_slice());
+    let levels = defaults.into_iter().chain([settings.as_slice()]);
+    let login = InstanceLogin::new(*primary, &settings::inherited(&GroupConfig::default(), levels));
+    match within(context, MONITOR_LIMIT, visits::look(context, login)).await {
+        Some(Ok(facts)) if facts.cluster_enabled => {
+            Err(WriteError::Refused(Rejection::ClusterNode(*primary).to_string()))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,158 @@
+//! Finds the Redis Clusters that the seeds of a fleet file lead to, and what it takes to give them the shape of the file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, ClusterShape, ClusterWork, GroupConfig, KnownNode, Measure, NodeAnswers, RedisCluster, RedisClusterConfig,
+    RedisClusterName, SlotGoal, SlotSizes,
+};
+use cfgserver_redis_cluster::{ClusterSightings, PlannedSlots, known_nodes, needs_sizes, plan_founding, plan_slots};
+use cfgserver_state::State;
+
+use super::calls::{Calls, KeptLinks};
+use super::questions::{Questions, resolve_seeds};
+use super::sizes::measure;
+use super::watch::scene;
+use crate::conversations::{LeaderContext, all};
+use crate::fleet::{FleetRequest, SeenSeeds, seeds_to_ask};
+
+/// What the seeds of a fleet file answer, and the Redis Clusters that they lead to.
+pub(crate) async fn ask_seeds(
+    context: &dyn LeaderContext,
+    state: &State,
+    request: &FleetRequest,
+) -> BTreeMap<RedisClusterName, SeenSeeds> {
+    let asked = seeds_to_ask(state, request).into_iter();
+    let asked = asked.map(|(name, wanted, config)| async move {
+        (
+            name.clone(),
+            ask_seeds_of(context, (state, request), name, wanted, config).await,
+        )
+    });
+    all(asked).await
+}
+
+async fn ask_seeds_of(
+    context: &dyn LeaderContext,
+    (state, request): (&State, &FleetRequest),
+    name: &RedisClusterName,
+    wanted: RedisClusterConfig,
+    config: GroupConfig,
+) -> SeenSeeds {
+    let resolved = resolve_seeds(context, &wanted.seeds).await;
+    let addresses = resolved.values().flatten().flatten().chain(&wanted.spares);
+    let recorded = state.redis_cluster(name.as_str());
+    // A seed that was replaced, or has given its slots away, is empty by now. That is no wish for a new Redis Cluster.
+    let same_seeds = recorded.filter(|known| wanted.seeds.iter().all(|seed| known.config.seeds.contains(seed)));
+    let known = same_seeds.into_iter().flat_map(|known| known.nodes.values());
+    let addresses: BTreeSet<Address> = addresses.copied().chain(known.map(|node| node.address)).collect();
+    let mut questions = Questions::new(config, ClusterSightings::default());
+    questions.ask(context, &addresses).await;
+    let answers = |addresses: Vec<Address>| {
+        let mut results = addresses
+            .iter()
+            .filter_map(|address| Some((*address, questions.sightings.at(*address)?)));
+        let answering = results
+            .clone()
+            .find_map(|(address, result)| Some((address, result.clone().ok()?)));
+        let fault = results.find_map(|(_, result)| Some(result.as_ref().err()?.why().to_string()));
+        answering.ok_or_else(|| fault.unwrap_or_else(|| "has no address".to_owned()))
+    };
+    let seeds = resolved.into_iter().map(|(seed, addresses)| {
+        let addresses = addresses.map_err(|why| format!("cannot be resolved: {why}"));
+        (seed, addresses.and_then(answers))
+    });
+    let seeds: BTreeMap<String, Result<_, String>> = seeds.collect();
+    // The first seed that knows any slots stands for all: the plan refuses those that are of another Redis Cluster.
+    let mut answering = wanted.seeds.iter().filter_map(|seed| seeds.get(seed)?.as_ref().ok());
+    let first = answering.find(|(_, answers)| answers.view.knows_slots()).cloned();
+    let is_alive = same_seeds.is_some_and(|known| {
+        let mut views = questions.sightings.answering().map(|(_, answers)| &answers.view);
+        views.any(|view| known.nodes.contains_key(&view.id) && view.knows_slots())
+    });
+    let may_replace = recorded.is_none() || request.overwrite && !is_alive;
+    let may_found = first.is_none() && wanted.shape.shards.is_some() && may_replace;
+    let founder = may_found
+        .then(|| founder(&seeds, &wanted, &questions.sightings))
+        .flatten();
+    let mut cluster = RedisCluster {
+        name: name.clone(),
+        version: 0,
+        changed: 0,
+        nodes: BTreeMap::new(),
+        config: wanted,
+        work: ClusterWork::default(),
+    };
+    let founds = founder.is_some();
+    if founds {
+        cluster.work.freed = seeds.values().flatten().map(|(address, _)| *address).collect();
+    }
+    if let Some((address, answers)) = first.or(founder) {
+        let node = KnownNode {
+            address,
+            shard: None,
+            is_primary: false,
+            run_id: None,
+        };
+        cluster.nodes.insert(answers.view.id.clone(), node);
+    }
+    let is_same = |known: &&Arc<RedisCluster>| cluster.nodes.keys().all(|id| known.nodes.contains_key(id));
+    let recorded = recorded.filter(is_same);
+    if let Some(known) = recorded {
+        (cluster.nodes, cluster.work) = (known.nodes.clone(), known.work.clone());
+    }
+    let picture = questions.look(context, &cluster).await;
+    cluster.nodes = known_nodes(&cluster, &picture);
+    let (scene, shape) = (scene(context, state, &cluster, &picture), cluster.config.shape);
+    let is_wanted = recorded.is_none_or(|known| known.config.shape != shape || request.overwrite);
+    let reshaping = if founds {
+        Some((SlotGoal::Found, plan_founding(&scene)))
+    } else if is_wanted
+        && shape != ClusterShape::default()
+        && !picture.shards.is_empty()
+        && cluster.work.slots.is_none()
+    {
+        let (config, kept) = (&questions.config, &KeptLinks::default());
+        let sizes = match needs_sizes(&scene, SlotGoal::Shape) {
+            true => measure(Calls { context, config, kept }, &picture, Measure::Memory).await,
+            false => Ok(SlotSizes::new()),
+        };
+        let planned = sizes.map(|sizes| plan_slots(&scene, SlotGoal::Shape, &sizes));
+        let planned = planned.unwrap_or_else(|stop| PlannedSlots {
+            refused: vec![stop.to_string()],
+            ..PlannedSlots::default()
+        });
+        Some((SlotGoal::Shape, planned))
+    } else {
+        None
+    };
+    SeenSeeds {
+        seeds,
+        cluster,
+        picture,
+        reshaping,
+    }
+}
+
+/// The first node of a new Redis Cluster, if all seeds are empty: on the host with the most instances, which are hardest to place.
+fn founder(
+    seeds: &BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
+    wanted: &RedisClusterConfig,
+    sightings: &ClusterSightings,
+) -> Option<(Address, Arc<NodeAnswers>)> {
+    let is_empty = |its: &NodeAnswers| its.facts.keys == 0 && its.view.others.is_empty() && !its.view.knows_slots();
+    let seeds = seeds
+        .values()
+        .map(|seed| seed.clone().ok().filter(|(_, its)| is_empty(its)));
+    let seeds: Vec<_> = seeds.collect::<Option<_>>()?;
+    let empty = Vec::from_iter(sightings.answering().filter(|(_, its)| is_empty(its)));
+    let is_named = |address: &Address| match seeds.is_empty() {
+        true => wanted.spares.contains(address),
+        false => seeds.iter().any(|(seed, _)| seed == address),
+    };
+    let beside = |host| empty.iter().filter(|(other, _)| other.ip == host).count();
+    let named = empty.iter().filter(|(address, _)| is_named(address));
+    let (address, answers) = named.min_by_key(|(address, _)| std::cmp::Reverse(beside(address.ip)))?;
+    Some((*address, Arc::clone(answers)))
+}

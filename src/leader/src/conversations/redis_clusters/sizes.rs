@@ -1,0 +1,190 @@
+//! Measures slots: all of them for a plan, the keys of some before they move, and the largest and hottest for the status.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cfgserver_failover::detection::{parse_keys, parse_slot_stats, whole_number};
+use cfgserver_model::{Address, Age, ClusterPicture, Measure, NotableSlots, SlotSize, SlotSizes, Slots};
+
+use super::calls::{Calls, Stop, refusal, refused, words};
+use crate::conversations::{Request, all};
+
+/// A plan looks at so many keys of a shard, of a Redis Cluster, and of a slot. Others count as the mean of their slot.
+const KEYS_OF_SHARD: u64 = 200_000;
+const KEYS_OF_ALL: u64 = 1_000_000;
+pub(super) const KEYS_OF_SLOT: u64 = 10_000;
+/// So many slots are in one reply to `CLUSTER SLOT-STATS`.
+const STATS_AT_ONCE: usize = 1_024;
+/// For so long the load is watched. With less time of commands than this, all time since the last reset of the statistics counts.
+const LOAD_MS: Age = 2_000;
+const LOAD_US_MIN: u64 = 20_000;
+
+/// The keys of each slot, with their bytes.
+pub(super) type SizedKeys = BTreeMap<u16, Vec<(Bytes, u64)>>;
+
+/// The sizes of all slots.
+pub(super) async fn measure(calls: Calls<'_>, picture: &ClusterPicture, by: Measure) -> Result<SlotSizes, Stop> {
+    let budget = KEYS_OF_SHARD.min(KEYS_OF_ALL / picture.shards.len().max(1) as u64);
+    let asked = picture.primaries().map(|(.., node)| async move {
+        let (address, slots) = (node.address, &node.slots);
+        let has_stats = node.facts().is_some_and(|facts| facts.release.has_slot_stats());
+        let mut sizes = match has_stats {
+            true => stats(calls, address, slots).await?,
+            false => SlotSizes::new(),
+        };
+        if by == Measure::Load && !sizes.values().any(|size| size.cpu_us.is_some()) {
+            return Err(Stop::Fault(format!(
+                "{address} does not measure the load of its slots: that takes Redis 8.2 or Valkey 8 with cluster-slot-stats-enabled yes"
+            )));
+        }
+        let mut recent = SlotSizes::new();
+        if by == Measure::Load {
+            calls.sleep(LOAD_MS).await;
+            recent = stats(calls, address, slots).await?;
+        }
+        add_samples(calls, address, slots, budget, &mut sizes).await?;
+        Ok((sizes, recent))
+    });
+    let asked: Vec<Result<(SlotSizes, SlotSizes), Stop>> = all(asked).await;
+    let (mut sizes, mut later) = (SlotSizes::new(), SlotSizes::new());
+    for one in asked {
+        let (own, recent) = one?;
+        sizes.extend(own);
+        later.extend(recent);
+    }
+    let since = |slot: &u16, size: &SlotSize| Some(later.get(slot)?.cpu_us?.saturating_sub(size.cpu_us?));
+    if sizes.iter().filter_map(|(slot, size)| since(slot, size)).sum::<u64>() >= LOAD_US_MIN {
+        sizes
+            .iter_mut()
+            .for_each(|(slot, size)| size.cpu_us = since(slot, size));
+    }
+    Ok(sizes)
+}
+
+async fn stats(calls: Calls<'_>, address: Address, slots: &Slots) -> Result<SlotSizes, Stop> {
+    let mut sizes = SlotSizes::new();
+    for some in Vec::from_iter(slots.iter()).chunks(STATS_AT_ONCE) {
+        let range = format!("CLUSTER SLOT-STATS SLOTSRANGE {} {}", some[0], some[some.len() - 1]);
+        let replies = calls.ask(address, &[words(&range, [])]).await?;
+        sizes.extend(replies.iter().flat_map(parse_slot_stats));
+    }
+    Ok(sizes)
+}
+
+pub(super) fn count_requests(slots: &Slots) -> Vec<Request> {
+    let request = |slot| words(&format!("CLUSTER COUNTKEYSINSLOT {slot}"), []);
+    slots.iter().map(request).collect()
+}
+
+/// The number of keys that a node has of each of these slots, its own or not.
+pub(super) async fn count_keys(calls: Calls<'_>, address: Address, slots: &Slots) -> Result<Vec<(u16, u64)>, Stop> {
+    let replies = calls.ask(address, &count_requests(slots)).await?;
+    let read = |(slot, reply)| match whole_number(reply) {
+        Some(keys) => Ok((slot, keys)),
+        None => Err(refused(
+            address,
+            "CLUSTER COUNTKEYSINSLOT",
+            refusal(reply).unwrap_or_default(),
+        )),
+    };
+    slots.iter().zip(&replies).map(read).collect()
+}
+
+async fn add_samples(
+    calls: Calls<'_>,
+    address: Address,
+    slots: &Slots,
+    budget: u64,
+    sizes: &mut SlotSizes,
+) -> Result<(), Stop> {
+    let mut counts = count_keys(calls, address, slots).await?;
+    counts.retain(|(_, keys)| *keys > 0);
+    // Small slots leave their share to the large ones.
+    counts.sort_by_key(|(_, keys)| *keys);
+    let (mut left, mut wanted) = (budget, Vec::new());
+    for (place, (slot, keys)) in counts.iter().enumerate() {
+        let share = (left / (counts.len() - place) as u64).clamp(1, KEYS_OF_SLOT).min(*keys);
+        sizes.entry(*slot).or_default().keys = *keys;
+        left = left.saturating_sub(share);
+        wanted.push((*slot, share));
+        let is_full =
+            wanted.iter().map(|(_, share)| share).sum::<u64>() >= KEYS_OF_SLOT || wanted.len() >= STATS_AT_ONCE;
+        if is_full || place + 1 == counts.len() {
+            for (slot, keys) in sized_keys(calls, address, &std::mem::take(&mut wanted)).await? {
+                let (size, bytes) = (sizes.entry(slot).or_default(), keys.iter().map(|(_, bytes)| *bytes));
+                size.largest_key = bytes.clone().max().unwrap_or(0);
+                // What the server has counted is better than a part, and worse than the whole: it leaves out the names of keys.
+                let estimate = bytes.sum::<u64>().saturating_mul(size.keys) / keys.len().max(1) as u64;
+                size.bytes = size.bytes.max(estimate);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// So many keys of each slot, with their sizes. A key that the node does not serve has none.
+pub(super) async fn sized_keys(calls: Calls<'_>, address: Address, wanted: &[(u16, u64)]) -> Result<SizedKeys, Stop> {
+    let names = key_names(calls, address, wanted).await?;
+    let requests = Vec::from_iter(names.values().flatten().map(|key| words("MEMORY USAGE", [key])));
+    let replies = calls.ask(address, &requests).await?;
+    let is_denied = |why: &&str| why.starts_with("NOPERM") || why.starts_with("ERR");
+    if let Some(why) = replies.iter().filter_map(refusal).find(is_denied) {
+        return Err(refused(address, "MEMORY USAGE", why));
+    }
+    let mut sizes = replies.iter().map(|reply| whole_number(reply).unwrap_or(0));
+    let sized = |(slot, keys): (u16, Vec<Bytes>)| (slot, keys.into_iter().zip(&mut sizes).collect());
+    Ok(names.into_iter().map(sized).collect())
+}
+
+pub(super) async fn key_names(
+    calls: Calls<'_>,
+    address: Address,
+    wanted: &[(u16, u64)],
+) -> Result<BTreeMap<u16, Vec<Bytes>>, Stop> {
+    let request = |(slot, keys): &(u16, u64)| words(&format!("CLUSTER GETKEYSINSLOT {slot} {keys}"), []);
+    let replies = calls.ask(address, &Vec::from_iter(wanted.iter().map(request))).await?;
+    match replies.iter().find_map(refusal) {
+        Some(why) => Err(refused(address, "CLUSTER GETKEYSINSLOT", why)),
+        None => Ok(wanted
+            .iter()
+            .map(|(slot, _)| *slot)
+            .zip(replies.iter().map(parse_keys))
+            .collect()),
+    }
+}
+
+/// The largest and the hottest slot of a primary; `None` if it does not say.
+pub(super) async fn notable(
+    calls: Calls<'_>,
+    address: Address,
+    slots: &Slots,
+    has_stats: bool,
+) -> Option<NotableSlots> {
+    let (largest, hottest) = if has_stats {
+        let request = |by| words(&format!("CLUSTER SLOT-STATS ORDERBY {by} LIMIT 1"), []);
+        let requests = ["memory-bytes", "key-count", "cpu-usec"].map(request);
+        let replies = calls.ask(address, &requests).await.ok()?;
+        let first = |place: usize| parse_slot_stats(replies.get(place)?).pop();
+        (
+            first(0).filter(|(_, size)| size.bytes > 0).or_else(|| first(1)),
+            first(2),
+        )
+    } else {
+        let counts = count_keys(calls, address, slots).await.ok()?;
+        let size = |keys| SlotSize {
+            keys,
+            ..SlotSize::default()
+        };
+        let largest = counts.into_iter().max_by_key(|(_, keys)| *keys);
+        (largest.map(|(slot, keys)| (slot, size(keys))), None)
+    };
+    let largest = largest.filter(|(_, size)| size.keys > 0);
+    let hottest = hottest.and_then(|(slot, size)| Some((slot, size.cpu_us.filter(|us| *us > 0)?)));
+    Some(NotableSlots {
+        largest_slot: largest.map(|(slot, _)| slot),
+        largest_slot_keys: largest.map_or(0, |(_, size)| size.keys),
+        largest_slot_bytes: largest.map_or(0, |(_, size)| size.bytes),
+        hottest_slot: hottest.map(|(slot, _)| slot),
+        hottest_slot_cpu_ms: hottest.map_or(0, |(_, us)| us / 1_000),
+    })
+}

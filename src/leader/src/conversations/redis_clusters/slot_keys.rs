@@ -1,0 +1,280 @@
+//! Moves keys with `MIGRATE`, and looks before a batch whether that will work.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_failover::detection::parse_libraries;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::text::{count, data_size};
+use cfgserver_model::{SlotBatch, Slots};
+use cfgserver_redis_cluster::big_key_bytes;
+
+use super::calls::{Stop, refusal, refused, words};
+use super::sizes::{KEYS_OF_SLOT, count_keys, sized_keys};
+use super::slot_run::{JOB_MS, SlotRun};
+use super::slot_views::{KeyCopy, SLOTS_AT_ONCE, SlotViews, shown};
+use crate::conversations::{Fence, Request};
+
+/// One `MIGRATE` has so many keys and bytes: both nodes serve no client meanwhile.
+const KEYS_AT_ONCE: usize = 100;
+const BYTES_AT_ONCE: u64 = 1 << 20;
+/// A slot with more keys on both sides is left to people without a look at the rest.
+const DOUBLES_MAX: usize = 100;
+
+/// The slots of a batch that cannot go, and why.
+type Pinned = Option<(Slots, String)>;
+
+impl SlotRun<'_> {
+    /// Puts those slots of a batch on record that can go. Nothing is opened that could not be closed again.
+    pub(super) async fn begin(&mut self, mut batch: SlotBatch) -> Result<(), Stop> {
+        let (Some(from), Some(to)) = self.ends_of(&batch) else {
+            return Err(Stop::Later("a shard has no primary".to_owned()));
+        };
+        self.copy_functions(from, to).await?;
+        let mut pinned = None;
+        if !batch.is_atomic {
+            batch.slots = self.list(from, &batch.slots).await?;
+            pinned = self.with_big_keys();
+        }
+        if let Some((slots, why)) = pinned.or(self.with_strays(from, &batch.slots).await?) {
+            return self.commit(|work| work.pin(&slots, why)).await;
+        }
+        if batch.is_atomic {
+            return self.commit(|work| work.batch = Some(batch)).await;
+        }
+        self.try_out(from, to).await?;
+        self.commit(|work| work.batch = Some(batch)).await?;
+        self.go_on().await
+    }
+
+    /// Gives a node the libraries of functions that it lacks.
+    async fn copy_functions(&mut self, from: usize, to: usize) -> Result<(), Stop> {
+        let mut libraries = Vec::new();
+        for (address, answers) in [from, to].map(|place| self.primaries.nodes[place]) {
+            let requests = Vec::from_iter(
+                answers
+                    .facts
+                    .release
+                    .has_functions()
+                    .then(|| words("FUNCTION LIST WITHCODE", [])),
+            );
+            let replies = self.calls.ask(address, &requests).await?;
+            if let Some(why) = replies.iter().find_map(refusal) {
+                return Err(refused(address, "FUNCTION LIST", why));
+            }
+            libraries.push(BTreeMap::from_iter(replies.iter().flat_map(parse_libraries)));
+        }
+        let [giver, taker] = [from, to].map(|place| self.primaries.nodes[place].0);
+        for (name, code) in &libraries[0] {
+            match libraries[1].get(name) {
+                Some(own) if own == code => continue,
+                Some(_) => {
+                    return Err(Stop::Fault(format!(
+                        "{giver} and {taker} have different code in the library {name}"
+                    )));
+                }
+                None => self.asked_at = self.calls.context.now(),
+            }
+            let replies = self
+                .order(to, &[words("FUNCTION LOAD", [code])], Fence::ORDER_LIMIT)
+                .await?;
+            if let Some(why) = replies.iter().find_map(refusal) {
+                return Err(refused(taker, "FUNCTION LOAD", why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Measures the keys of the first slots. Returns these slots.
+    async fn list(&mut self, from: usize, slots: &Slots) -> Result<Slots, Stop> {
+        let address = self.primaries.nodes[from].0;
+        let counts = count_keys(self.calls, address, &slots.first_ones(SLOTS_AT_ONCE)).await;
+        let counts = first_keys(counts?);
+        let wanted = Vec::from_iter(counts.iter().copied().filter(|(_, keys)| *keys > 0));
+        self.listed = sized_keys(self.calls, address, &wanted).await?;
+        Ok(Slots::of(counts.into_iter().map(|(slot, _)| slot)))
+    }
+
+    fn big_key(&self, slot: u16, keys: &[(Bytes, u64)]) -> Option<String> {
+        let (key, bytes) = keys.iter().find(|(_, bytes)| *bytes > big_key_bytes(self.picture))?;
+        let (key, size) = (shown(key), data_size(*bytes));
+        Some(format!(
+            "key {key} of slot {slot} has {size}, and would block both nodes"
+        ))
+    }
+
+    fn with_big_keys(&self) -> Pinned {
+        let mut listed = self.listed.iter();
+        listed.find_map(|(slot, keys)| Some((Slots::of([*slot]), self.big_key(*slot, keys)?)))
+    }
+
+    /// Keys that are hidden on another node would be served again, or deleted.
+    async fn with_strays(&self, owner: usize, slots: &Slots) -> Result<Pinned, Stop> {
+        for (_, (address, _)) in self.primaries.nodes.iter().enumerate().filter(|(at, _)| *at != owner) {
+            let mut counts = count_keys(self.calls, *address, slots).await?;
+            counts.retain(|(_, keys)| *keys > 0);
+            if let Some((slot, keys)) = counts.first() {
+                let why = format!(
+                    "{address} has {} of slot {slot}, which it does not own",
+                    count(*keys, "key")
+                );
+                return Ok(Some((Slots::of(counts.iter().map(|(slot, _)| *slot)), why)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Sends the taker a copy of one key before it imports the slot. Only if the way, the login and all permissions are right is the
+    /// reply a redirection.
+    async fn try_out(&mut self, from: usize, to: usize) -> Result<(), Stop> {
+        let smallest = self.listed.values().flatten().min_by_key(|(_, bytes)| *bytes);
+        let key = smallest.map_or(Bytes::from_static(b"cfgserver:no-such-key"), |(key, _)| key.clone());
+        self.asked_at = self.calls.context.now();
+        let reply = self.migrate(from, to, "COPY", &[key]).await?;
+        let is_fault = |why: &String| !why.contains("MOVED ") && !why.starts_with("ASK ");
+        reply
+            .filter(is_fault)
+            .map_or(Ok(()), |why| Err(self.fault(from, to, &why)))
+    }
+
+    /// Returns the refusal, if there is one. One command in a write: each waits for a silent taker, and the giver must not count as dead.
+    async fn migrate(&self, from: usize, to: usize, option: &str, keys: &[Bytes]) -> Result<Option<String>, Stop> {
+        let timeout_ms = (self.picture.node_timeout_ms / 2).clamp(500, 10_000);
+        let login = self.calls.login(self.primaries.nodes[to].0);
+        let mut request: Request = words(
+            &format!("MIGRATE {} {}  0 {timeout_ms}", login.address.ip, login.address.port),
+            [],
+        );
+        let secrets = match (login.user.as_str(), login.password.as_str()) {
+            ("", "") => vec![],
+            ("", password) => vec!["AUTH", password],
+            (user, password) => vec!["AUTH2", user, password],
+        };
+        let rest = Some(option)
+            .filter(|option| !option.is_empty())
+            .into_iter()
+            .chain(secrets);
+        request.extend(rest.map(|word| Bytes::copy_from_slice(word.as_bytes())));
+        request.extend(words("KEYS", keys));
+        let replies = self
+            .order(from, &[request], Duration::from_millis(4 * timeout_ms))
+            .await?;
+        Ok(replies.iter().find_map(refusal).map(str::to_owned))
+    }
+
+    fn fault(&self, from: usize, to: usize, why: &str) -> Stop {
+        let [giver, taker] = [from, to].map(|place| self.primaries.nodes[place].0);
+        // A taker that has just died shows in the picture within two timeouts.
+        let may_be_dead = why.starts_with("IOERR") && self.waited_ms < 2 * self.picture.node_timeout_ms;
+        match refused(giver, &format!("MIGRATE to {taker}"), why) {
+            stop if may_be_dead && self.batch().slots.is_empty() => Stop::Later(stop.to_string()),
+            stop => stop,
+        }
+    }
+
+    /// Moves keys of these slots, each from one node to another, until the time of the job is over.
+    pub(super) async fn carry(&mut self, carries: &[(u16, usize, usize)], views: &SlotViews) -> Result<(), Stop> {
+        let Some(&(_, from, _)) = carries.first() else {
+            return Ok(());
+        };
+        let ways = carries.iter().filter(|(_, other, _)| *other == from);
+        let ways = BTreeMap::from_iter(ways.map(|(slot, _, to)| (*slot, *to)));
+        let mut listed = std::mem::take(&mut self.listed);
+        listed.retain(|slot, _| ways.contains_key(slot));
+        if listed.is_empty() {
+            let counts = views.slots.iter().filter(|(slot, _)| ways.contains_key(slot));
+            let wanted = first_keys(counts.map(|(slot, nodes)| (*slot, nodes[from].keys)).collect());
+            listed = sized_keys(self.calls, self.primaries.nodes[from].0, &wanted).await?;
+        }
+        let began = self.calls.context.now();
+        for (slot, keys) in listed {
+            self.doubles.clear();
+            if let Some(why) = self.big_key(slot, &keys) {
+                return Err(Stop::Fault(why));
+            }
+            for some in portions(&keys) {
+                // The marks on both nodes guard a key, not the age of the answers.
+                self.asked_at = self.calls.context.now();
+                match self.migrate(from, ways[&slot], "", &some).await? {
+                    Some(why) if why.contains("BUSYKEY") => self.settle_doubles(from, ways[&slot], &some).await?,
+                    Some(why) => return Err(self.fault(from, ways[&slot], &why)),
+                    None => {}
+                }
+                if self.calls.context.now().since(began) >= JOB_MS {
+                    return Ok(());
+                }
+            }
+            self.note_doubles(slot, keys.len());
+        }
+        Ok(())
+    }
+
+    /// A slot is left open when all its other keys have moved.
+    fn note_doubles(&mut self, slot: u16, listed: usize) {
+        let doubles = std::mem::take(&mut self.doubles);
+        if doubles.len() >= listed.clamp(1, DOUBLES_MAX) {
+            let why = format!(
+                "key {} of slot {slot} is on two nodes, with different values",
+                shown(&doubles[0])
+            );
+            self.stuck.insert(slot, why);
+        }
+    }
+
+    /// Some of these keys are on both nodes; the others have moved. A copy is overwritten only if it is known to be the wrong one.
+    async fn settle_doubles(&mut self, from: usize, to: usize, keys: &[Bytes]) -> Result<(), Stop> {
+        let (batch, [(giver, of_giver), (taker, _)]) =
+            (self.batch(), [from, to].map(|place| self.primaries.nodes[place]));
+        let is_right = batch.source.as_ref() == Some(&of_giver.facts.run_id) || batch.keep == Some(giver);
+        for key in keys {
+            let Some(own) = KeyCopy::read(self.calls, giver, key).await? else {
+                continue;
+            };
+            let Some(other) = KeyCopy::read(self.calls, taker, key).await? else {
+                continue;
+            };
+            self.asked_at = self.calls.context.now();
+            let fault = if is_right || own.is_same(&other) || defects::is_on(Mutation::DoubleKeyReplaced) {
+                self.migrate(from, to, "REPLACE", std::slice::from_ref(key)).await?
+            } else if batch.keep == Some(taker) {
+                let requests = [words("ASKING", []), words("UNLINK", [key])];
+                let replies = self.order(from, &requests, Fence::ORDER_LIMIT).await?;
+                replies.iter().find_map(refusal).map(str::to_owned)
+            } else {
+                self.doubles.push(key.clone());
+                None
+            };
+            fault.map_or(Ok(()), |why| Err(self.fault(from, to, &why)))?;
+        }
+        Ok(())
+    }
+}
+
+/// The first slots, with as many keys as are listed at a time.
+fn first_keys(mut counts: Vec<(u16, u64)>) -> Vec<(u16, u64)> {
+    let mut sum = 0;
+    counts.retain_mut(|(_, keys)| {
+        let is_first = sum == 0;
+        *keys = (*keys).min(KEYS_OF_SLOT);
+        sum += *keys;
+        is_first || sum <= KEYS_OF_SLOT
+    });
+    counts
+}
+
+/// The keys of each `MIGRATE`.
+fn portions(keys: &[(Bytes, u64)]) -> Vec<Vec<Bytes>> {
+    let (mut portions, mut sum) = (Vec::<Vec<Bytes>>::new(), 0);
+    for (key, bytes) in keys {
+        match portions.last_mut() {
+            Some(last) if last.len() < KEYS_AT_ONCE && sum + bytes <= BYTES_AT_ONCE => last.push(key.clone()),
+            _ => {
+                portions.push(vec![key.clone()]);
+                sum = 0;
+            }
+        }
+        sum += bytes;
+    }
+    portions
+}

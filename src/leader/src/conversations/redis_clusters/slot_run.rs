@@ -1,0 +1,316 @@
+//! Carries out one job on slots: a plan, the checks before a batch, or the steps of slots that move key by key.
+//!
+//! Each step asks all primaries again, so that a new leader, a failover and `close` are no special cases.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{
+    Age, ClusterPicture, Facts, Instant, Measure, RedisCluster, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots, Term,
+};
+use cfgserver_redis_cluster::{
+    SetSlot, SlotAt, SlotJob, SlotStep, SlotWish, adopt, needs_sizes, next_slot_step, note_fault, plan_slots, turn_back,
+};
+use cfgserver_state::State;
+use tracing::{info, warn};
+
+use super::calls::{Calls, Stop, refusal, refused, words};
+use super::sizes::{SizedKeys, measure};
+use super::slot_views::{Primaries, SLOTS_AT_ONCE, SlotViews};
+use super::watch::{commit_work, scene};
+use crate::conversations::standing::may_act_on;
+use crate::conversations::{Fence, Request, all};
+
+/// After so long a job ends, and the next turn goes on with a new picture.
+pub(super) const JOB_MS: Age = 700;
+/// A later order goes by answers that may be wrong by now.
+const ANSWERS_MS_MAX: Age = 2_000;
+/// Valkey waits for its replicas after each `CLUSTER SETSLOT`.
+const SET_LIMIT: Duration = Duration::from_secs(5);
+/// So many `CLUSTER SETSLOT` go in one write: each new owner of a slot is told to all nodes, and clients wait meanwhile.
+const SETS_AT_ONCE: usize = 64;
+
+pub(super) struct SlotRun<'a> {
+    pub(super) calls: Calls<'a>,
+    term: Term,
+    pub(super) picture: &'a ClusterPicture,
+    pub(super) primaries: Primaries<'a>,
+    /// The record as this job has committed it last.
+    pub(super) cluster: RedisCluster,
+    began: Instant,
+    /// For how long no step of the work was taken.
+    pub(super) waited_ms: Age,
+    /// When the answers that the next orders go by were asked for.
+    pub(super) asked_at: Instant,
+    /// Keys that were measured, and have not moved yet.
+    pub(super) listed: SizedKeys,
+    /// Keys of the slot that moves right now, which two nodes have.
+    pub(super) doubles: Vec<Bytes>,
+    /// The slots that stay open, and why.
+    pub(super) stuck: BTreeMap<u16, String>,
+}
+
+impl<'a> SlotRun<'a> {
+    pub(super) fn new(
+        calls: Calls<'a>,
+        term: Term,
+        cluster: &RedisCluster,
+        picture: &'a ClusterPicture,
+        waited_ms: Age,
+    ) -> Self {
+        let now = calls.context.now();
+        Self {
+            calls,
+            term,
+            picture,
+            primaries: Primaries::of(picture),
+            cluster: cluster.clone(),
+            began: now,
+            waited_ms,
+            doubles: Vec::new(),
+            asked_at: now,
+            listed: SizedKeys::new(),
+            stuck: BTreeMap::new(),
+        }
+    }
+
+    /// The error says what the work waits for.
+    pub(super) async fn run(mut self, job: SlotJob) -> Result<(), String> {
+        let (context, calls) = (self.calls.context, self.calls);
+        let logins = Vec::from_iter(self.primaries.nodes.iter().map(|(address, _)| calls.login(*address)));
+        if !may_act_on(context, || logins).await {
+            return Err(format!("cfgserver {}", context.state().header().standing));
+        }
+        let done = match job {
+            SlotJob::Plan => self.plan().await,
+            SlotJob::Begin(batch) => self.begin(batch).await,
+            SlotJob::GoOn => self.go_on().await,
+        };
+        let (why, is_full) = match done {
+            Ok(()) => return Ok(()),
+            Err(Stop::Later(why)) => return Err(why),
+            Err(Stop::Fault(why)) => (why, false),
+            Err(Stop::Full(why)) => (why, true),
+        };
+        warn!(target: "cfgserver::control", redis_cluster = %self.cluster.name, error = why, "slots do not move");
+        let now = context.state().times(context.times()).log;
+        let note = |slots: &mut SlotWork| match &slots.batch {
+            None => slots.fail(why),
+            // New keys of an open slot go to the full node, and clients get its refusals.
+            Some(batch) if is_full && !batch.turns_back => turn_back(slots, why),
+            Some(_) => note_fault(slots, why, now),
+        };
+        self.commit(note).await.map_err(|stop| stop.to_string())
+    }
+
+    pub(super) async fn commit(&mut self, change: impl FnOnce(&mut SlotWork)) -> Result<(), Stop> {
+        let mut work = Box::new(self.cluster.work.clone());
+        if let Some(slots) = &mut work.slots {
+            change(slots);
+        }
+        self.cluster = commit_work(self.calls.context, &self.cluster, work)
+            .await
+            .map_err(Stop::Later)?;
+        Ok(())
+    }
+
+    async fn change_batch(&mut self, change: impl FnOnce(&mut SlotBatch)) -> Result<(), Stop> {
+        self.commit(|slots| _ = slots.batch.as_mut().map(change)).await
+    }
+
+    pub(super) fn batch(&self) -> SlotBatch {
+        let slots = self.cluster.work.slots.as_ref();
+        slots.and_then(|slots| slots.batch.clone()).unwrap_or_default()
+    }
+
+    /// Sends requests to a primary, while the record is this job's.
+    pub(super) async fn order(&self, place: usize, requests: &[Request], limit: Duration) -> Result<Vec<Reply>, Stop> {
+        let (context, (address, answers)) = (self.calls.context, self.primaries.nodes[place]);
+        let is_wanted = |state: &State, _: &Facts| {
+            context.now().since(self.asked_at) <= ANSWERS_MS_MAX
+                && state.wants_orders(&self.cluster, context.times().wall)
+        };
+        let fence = Fence {
+            context,
+            process: &answers.facts.run_id,
+            is_wanted: &is_wanted,
+            limit,
+        };
+        let sent = self.calls.order((address, self.term), fence, requests).await;
+        sent.map_err(|error| Stop::Later(format!("{address} has not taken an order: {error}")))
+    }
+
+    async fn plan(&mut self) -> Result<(), Stop> {
+        let (context, state) = (self.calls.context, self.calls.context.state());
+        let scene = scene(context, &state, &self.cluster, self.picture);
+        let Some(goal) = self.cluster.work.slots.as_ref().map(|slots| slots.goal) else {
+            return Ok(());
+        };
+        let is_first = self.cluster.work.slots.as_ref().is_some_and(|slots| slots.rounds == 0);
+        let by = match goal {
+            SlotGoal::Even(by) if is_first => by,
+            _ => Measure::Memory,
+        };
+        let sizes = match needs_sizes(&scene, goal) {
+            true => measure(self.calls, self.picture, by).await?,
+            false => SlotSizes::new(),
+        };
+        let planned = plan_slots(&scene, goal, &sizes);
+        let plan = planned.lines.join("; ");
+        info!(target: "cfgserver::control", redis_cluster = %self.cluster.name, %goal, plan, "slots are planned");
+        let work = Box::new(adopt(&scene, planned));
+        commit_work(context, &self.cluster, work)
+            .await
+            .map(drop)
+            .map_err(Stop::Later)
+    }
+
+    /// The places of the primaries from which and to which the slots of a batch go.
+    pub(super) fn ends_of(&self, batch: &SlotBatch) -> (Option<usize>, Option<usize>) {
+        let route = batch.route.as_ref();
+        let from = route.and_then(|route| self.primaries.place(self.picture.primary(route.from)?.0));
+        (from, route.and_then(|route| self.primaries.place_for(&route.to)))
+    }
+
+    fn wish(&self, batch: &SlotBatch) -> SlotWish {
+        let goes_on = self
+            .cluster
+            .work
+            .slots
+            .as_ref()
+            .is_some_and(|slots| slots.ends.is_none());
+        let (from, to) = self.ends_of(batch);
+        SlotWish {
+            to,
+            opens_at: from.filter(|_| goes_on),
+            turns_back: batch.turns_back,
+        }
+    }
+
+    pub(super) async fn go_on(&mut self) -> Result<(), Stop> {
+        let slots = self.batch().slots.first_ones(SLOTS_AT_ONCE);
+        loop {
+            let views = self.primaries.ask(self.calls, &slots).await?;
+            self.asked_at = views.at;
+            let (batch, stuck) = (self.batch(), &self.stuck);
+            let wish = self.wish(&batch);
+            let open = views.slots.iter().filter(|(slot, _)| !stuck.contains_key(slot));
+            let steps = Vec::from_iter(open.map(|(slot, nodes)| (*slot, next_slot_step(nodes, wish))));
+            if batch.source.is_some() && self.has_doubts(&batch, &views, wish) {
+                self.change_batch(|batch| batch.source = None).await?;
+            } else if !self.take_steps(&steps, &views).await? {
+                return self.finish(&slots, &steps, wish).await;
+            }
+            // The next job would have to find the slots that stay open again.
+            let limit_ms = if self.stuck.is_empty() { JOB_MS } else { 20 * JOB_MS };
+            if self.calls.context.now().since(self.began) >= limit_ms {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Whether keys are at the taker while their owner is another process, or does not send clients on.
+    fn has_doubts(&self, batch: &SlotBatch, views: &SlotViews, wish: SlotWish) -> bool {
+        let is_source = |at: usize| Some(&self.primaries.nodes[at].1.facts.run_id) == batch.source.as_ref();
+        let is_in_doubt = |nodes: &[SlotAt]| {
+            let mut holders = nodes
+                .iter()
+                .enumerate()
+                .filter(|(at, node)| node.keys > 0 && !is_source(*at));
+            let sends_on = (0..nodes.len()).any(|at| is_source(at) && nodes[at].migrates == Some(wish.to));
+            holders.any(|(at, node)| Some(at) != wish.to || !sends_on && node.owner != Some(at))
+        };
+        views.slots.iter().any(|(_, nodes)| is_in_doubt(nodes))
+    }
+
+    /// Takes the steps of the first kind that any slot needs. Returns whether there were any.
+    async fn take_steps(&mut self, steps: &[(u16, SlotStep)], views: &SlotViews) -> Result<bool, Stop> {
+        let (mut marks, mut takes, mut tells, mut carries) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for (slot, step) in steps {
+            let with_slot = |(node, word): &(usize, SetSlot)| (*node, *slot, *word);
+            match step {
+                SlotStep::Mark(words) => marks.extend(words.iter().map(with_slot)),
+                SlotStep::Take(words) => takes.extend(words.iter().map(with_slot)),
+                SlotStep::Tell(words) => tells.extend(words.iter().map(with_slot)),
+                SlotStep::Carry { from, to } => carries.push((*slot, *from, *to)),
+                SlotStep::Lost => _ = self.stuck.insert(*slot, format!("no node is named for slot {slot}")),
+                SlotStep::Closed(_) => {}
+            }
+        }
+        if marks.is_empty() && self.batch().holds_writes {
+            self.let_writes_go().await?;
+        }
+        if !takes.is_empty() && marks.is_empty() && !views.share_epoch {
+            return Err(Stop::Later(
+                "an election is open: the nodes have different epochs".to_owned(),
+            ));
+        }
+        match [marks, takes, tells].into_iter().find(|words| !words.is_empty()) {
+            Some(words) => self.set(&words).await.map(|()| true),
+            None => self.carry(&carries, views).await.map(|()| !carries.is_empty()),
+        }
+    }
+
+    async fn let_writes_go(&mut self) -> Result<(), Stop> {
+        if let (Some(from), _) = self.ends_of(&self.batch()) {
+            self.order(from, &[words("CLIENT UNPAUSE", [])], Fence::ORDER_LIMIT)
+                .await?;
+        }
+        self.change_batch(|batch| batch.holds_writes = false).await
+    }
+
+    async fn set(&self, wanted: &[(usize, u16, SetSlot)]) -> Result<(), Stop> {
+        let id = |place: usize| &self.primaries.nodes[place].1.view.id;
+        let mut requests: BTreeMap<usize, Vec<Request>> = BTreeMap::new();
+        for (node, slot, word) in wanted {
+            let word = match *word {
+                SetSlot::Importing(from) => format!("IMPORTING {}", id(from)),
+                SetSlot::Migrating(to) => format!("MIGRATING {}", id(to)),
+                SetSlot::Node(owner) => format!("NODE {}", id(owner)),
+                SetSlot::Stable => "STABLE".to_owned(),
+            };
+            let request = words(&format!("CLUSTER SETSLOT {slot} {word}"), []);
+            requests.entry(*node).or_default().push(request);
+        }
+        let sent = requests.iter().map(|(node, requests)| async move {
+            let mut replies = Vec::new();
+            for some in requests.chunks(SETS_AT_ONCE) {
+                replies.extend(self.order(*node, some, SET_LIMIT).await?);
+            }
+            // A node that gives its last slot away may become a replica.
+            let is_fault = |why: &&str| !why.contains("SETSLOT only with");
+            let fault = replies.iter().filter_map(refusal).find(is_fault);
+            fault.map_or(Ok(()), |why| {
+                Err(refused(self.primaries.nodes[*node].0, "CLUSTER SETSLOT", why))
+            })
+        });
+        let sent: Vec<Result<(), Stop>> = all(sent).await;
+        sent.into_iter().collect()
+    }
+
+    async fn finish(&mut self, slots: &Slots, steps: &[(u16, SlotStep)], wish: SlotWish) -> Result<(), Stop> {
+        let has_arrived = |step: &SlotStep| matches!(step, SlotStep::Closed(at) if wish.to.is_none_or(|to| to == *at));
+        let arrived = Slots::of(
+            steps
+                .iter()
+                .filter(|(_, step)| has_arrived(step))
+                .map(|(slot, _)| *slot),
+        );
+        let name = self.cluster.name.clone();
+        info!(target: "cfgserver::control", redis_cluster = %name, %slots, arrived = arrived.count(), "slots are closed");
+        let open = Slots::of(self.stuck.keys().copied());
+        let stuck = self.stuck.pop_first();
+        self.commit(|work| {
+            work.finish(slots, &arrived);
+            if let Some((_, why)) = stuck {
+                work.ends = None;
+                work.fail(format!(
+                    "{why}. Slots {open} stay open: cfgserver redis-cluster close {name} lists the keys"
+                ));
+            }
+        })
+        .await
+    }
+}

@@ -1,0 +1,246 @@
+//! Asks all primaries about some slots, and compares keys that two of them have.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use cfgserver_failover::detection::{parse_cluster_info, parse_cluster_nodes, whole_number};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::text::{count, data_size, span};
+use cfgserver_model::{
+    Address, ClusterNodeId, ClusterPicture, ClusterView, Instant, NodeAnswers, ServerRelease, SlotMark, Slots,
+};
+use cfgserver_redis_cluster::{SlotAt, SlotFindings, destination, primary_for, unsettled};
+
+use super::calls::{Calls, Stop, refusal, refused, words};
+use super::sizes::{KEYS_OF_SLOT, count_requests, key_names};
+use crate::conversations::{Request, all};
+
+/// So many slots are open at a time.
+pub(super) const SLOTS_AT_ONCE: u64 = 256;
+/// Larger copies are not read, and count as different.
+const COMPARED_BYTES_MAX: u64 = 4 << 20;
+/// How many slots and keys `close` lists, and how many bytes of a name or a value.
+const SLOTS_LISTED: usize = 20;
+const KEYS_LISTED: usize = 50;
+const BYTES_SHOWN: usize = 60;
+
+/// The nodes that are primaries by their own word, also those without slots. [`SlotAt`] names them by their places here.
+pub(super) struct Primaries<'a> {
+    picture: &'a ClusterPicture,
+    pub(super) nodes: Vec<(Address, &'a NodeAnswers)>,
+}
+
+/// What all primaries have said of some slots at one moment.
+pub(super) struct SlotViews {
+    pub(super) at: Instant,
+    pub(super) slots: Vec<(u16, Vec<SlotAt>)>,
+    /// All have the same `cluster_current_epoch`: an epoch that one of them raises is the highest.
+    pub(super) share_epoch: bool,
+}
+
+impl<'a> Primaries<'a> {
+    pub(super) fn of(picture: &'a ClusterPicture) -> Self {
+        let nodes = picture.answering().filter(|(_, its)| its.view.own.primary.is_none());
+        let nodes = nodes.map(|(node, answers)| (node.address, answers)).collect();
+        Self { picture, nodes }
+    }
+
+    pub(super) fn place(&self, id: &ClusterNodeId) -> Option<usize> {
+        self.nodes.iter().position(|(_, answers)| answers.view.id == *id)
+    }
+
+    /// The place of the primary of a node's shard.
+    pub(super) fn place_for(&self, id: &ClusterNodeId) -> Option<usize> {
+        self.place(primary_for(self.picture, id)?.0)
+    }
+
+    pub(super) async fn ask(&self, calls: Calls<'_>, slots: &Slots) -> Result<SlotViews, Stop> {
+        // The view is last: a count says nothing of a node that is no primary any more.
+        let mut requests = count_requests(slots);
+        requests.extend([words("CLUSTER INFO", []), words("CLUSTER NODES", [])]);
+        let (at, requests) = (calls.context.now(), &requests);
+        let asked =
+            (0..self.nodes.len()).map(|place| async move { (place, self.ask_one(calls, place, requests).await) });
+        let asked: BTreeMap<usize, _> = all(asked).await;
+        let asked: Vec<(Vec<u64>, u64, ClusterView)> = asked.into_values().collect::<Result<_, Stop>>()?;
+        let one = |(place, slot): (usize, u16)| {
+            let nodes = asked.iter().zip(&self.nodes);
+            let nodes =
+                nodes.map(|((counts, _, view), (_, its))| self.slot_at(view, slot, counts[place], &its.facts.release));
+            (slot, nodes.collect())
+        };
+        Ok(SlotViews {
+            at,
+            slots: slots.iter().enumerate().map(one).collect(),
+            share_epoch: asked.windows(2).all(|pair| pair[0].1 == pair[1].1),
+        })
+    }
+
+    async fn ask_one(
+        &self,
+        calls: Calls<'_>,
+        place: usize,
+        requests: &[Request],
+    ) -> Result<(Vec<u64>, u64, ClusterView), Stop> {
+        let (address, known) = self.nodes[place];
+        let replies = calls.ask(address, requests).await?;
+        let read = || {
+            let [counts @ .., info, view] = replies.as_slice() else {
+                return None;
+            };
+            let counts = counts.iter().map(whole_number).collect::<Option<Vec<u64>>>()?;
+            let epoch = parse_cluster_info(info.as_text()?)?.current_epoch;
+            Some((counts, epoch, parse_cluster_nodes(view.as_text()?).ok()?))
+        };
+        let why = || replies.iter().find_map(refusal).unwrap_or("its reply cannot be read");
+        let (counts, epoch, view) = read().ok_or_else(|| refused(address, "CLUSTER", why()))?;
+        // An owner that was not asked may have keys.
+        let has_stranger = view
+            .lines()
+            .any(|(id, line)| !line.slots.is_empty() && self.place(id).is_none() && self.place_for(id).is_none());
+        match view.id == known.view.id && view.own.primary.is_none() && !has_stranger {
+            true => Ok((counts, epoch, view)),
+            false => Err(Stop::Later(format!("{address} has seen a change of roles"))),
+        }
+    }
+
+    fn slot_at(&self, view: &ClusterView, slot: u16, keys: u64, release: &ServerRelease) -> SlotAt {
+        let mark = view.marks.get(&slot);
+        let to = match mark {
+            Some(SlotMark::Migrating(to)) => Some(to),
+            Some(SlotMark::Importing) | None => None,
+        };
+        SlotAt {
+            owner: view
+                .lines()
+                .find(|(_, line)| line.slots.contains(slot))
+                .and_then(|(id, _)| self.place(id)),
+            imports: mark == Some(&SlotMark::Importing),
+            migrates: to.map(|to| self.place(to)),
+            sends_to: to.and_then(|to| self.place_for(to)),
+            hides_keys: release.atomic_way().is_some(),
+            keys,
+            epoch: view.own.epoch,
+        }
+    }
+}
+
+/// The copy of a key on one node.
+pub(super) struct KeyCopy {
+    /// `None` if it is too large, or the node does not serve it.
+    dump: Option<Bytes>,
+    text: String,
+}
+
+impl KeyCopy {
+    /// `None` if the node does not have the key.
+    pub(super) async fn read(calls: Calls<'_>, address: Address, key: &Bytes) -> Result<Option<Self>, Stop> {
+        let asking = |command: &str| [words("ASKING", []), words(command, [key])];
+        let mut requests = ["TYPE", "MEMORY USAGE", "PTTL", "GETRANGE"].map(asking).concat();
+        requests[7].extend(words(&format!("0 {BYTES_SHOWN}"), []));
+        let replies = calls.ask(address, &requests).await?;
+        let [_, kind, _, bytes, _, expiry, _, value] = replies.as_slice() else {
+            return Ok(None);
+        };
+        let kind = match kind {
+            Reply::Simple(kind) if kind == "none" => return Ok(None),
+            Reply::Simple(kind) => kind,
+            Reply::Error(why) if why.starts_with("ASK ") => return Ok(None),
+            _ => {
+                let (dump, text) = (None, "a copy that it does not serve".to_owned());
+                return Ok(Some(Self { dump, text }));
+            }
+        };
+        let bytes = whole_number(bytes);
+        let mut text = format!("{kind} of {}", data_size(bytes.unwrap_or(0)));
+        if let Reply::Bulk(value) = value {
+            text += &format!(", {}", shown(value));
+        }
+        text.extend(whole_number(expiry).map(|ms| format!(", expires in {}", span(ms))));
+        let mut dump = None;
+        if bytes.is_some_and(|bytes| bytes <= COMPARED_BYTES_MAX)
+            && let Some(Reply::Bulk(bytes)) = calls.ask(address, &asking("DUMP")).await?.pop()
+        {
+            dump = Some(bytes);
+        }
+        Ok(Some(Self { dump, text }))
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.dump.is_some() && self.dump == other.dump
+    }
+}
+
+/// The beginning of a key or a value, between quotes.
+pub(super) fn shown(bytes: &[u8]) -> String {
+    let more = if bytes.len() > BYTES_SHOWN { "..." } else { "" };
+    format!("\"{}{more}\"", bytes[..bytes.len().min(BYTES_SHOWN)].escape_ascii())
+}
+
+/// What `close` shows: where the keys of each slot are, and which of them are on two nodes.
+pub(super) async fn describe_open(calls: Calls<'_>, picture: &ClusterPicture) -> Result<SlotFindings, Stop> {
+    let (primaries, slots) = (Primaries::of(picture), unsettled(picture));
+    let mut found = SlotFindings::default();
+    for (slot, nodes) in primaries.ask(calls, &slots.first_ones(SLOTS_AT_ONCE)).await?.slots {
+        let holders = nodes.iter().zip(&primaries.nodes).filter(|(node, _)| node.keys > 0);
+        let holders = Vec::from_iter(holders.map(|(node, (address, _))| (*address, node.keys)));
+        if found.lines.len() < SLOTS_LISTED {
+            let keys = holders
+                .iter()
+                .map(|(address, keys)| format!("{} on {address}", count(*keys, "key")));
+            let keys = Some(Vec::from_iter(keys).join(", ")).filter(|keys| !keys.is_empty());
+            let fate = match destination(&nodes) {
+                Some(owner) => format!("it is closed at {}", primaries.nodes[owner].0),
+                None => "no node is named for it".to_owned(),
+            };
+            found
+                .lines
+                .push(format!("slot {slot}: {}; {fate}", keys.as_deref().unwrap_or("no keys")));
+        }
+        for (place, (one, _)) in holders.iter().enumerate() {
+            for (other, _) in &holders[..place] {
+                list_doubles(calls, slot, [*other, *one], &mut found).await?;
+            }
+        }
+    }
+    let more = slots.count().saturating_sub(found.lines.len() as u64);
+    found
+        .lines
+        .extend((more > 0).then(|| format!("and {}", count(more, "more slot"))));
+    Ok(found)
+}
+
+async fn list_doubles(calls: Calls<'_>, slot: u16, both: [Address; 2], found: &mut SlotFindings) -> Result<(), Stop> {
+    let mut names = Vec::new();
+    for address in both {
+        let keys = key_names(calls, address, &[(slot, 5 * KEYS_OF_SLOT)])
+            .await?
+            .into_values();
+        names.push(BTreeSet::from_iter(keys.flatten()));
+    }
+    for key in names[0].intersection(&names[1]) {
+        if found.doubles.len() >= KEYS_LISTED {
+            found.doubles.truncate(KEYS_LISTED);
+            found.doubles.push("and more keys".to_owned());
+            break;
+        }
+        let copies = (
+            KeyCopy::read(calls, both[0], key).await?,
+            KeyCopy::read(calls, both[1], key).await?,
+        );
+        if let (Some(one), Some(other)) = copies
+            && !one.is_same(&other)
+        {
+            let [first, second] = both;
+            let text = format!(
+                "! key {} of slot {slot} is on {first} ({}) and on {second} ({})",
+                shown(key),
+                one.text,
+                other.text
+            );
+            found.doubles.push(text);
+            found.holders.extend(both);
+        }
+    }
+    Ok(())
+}

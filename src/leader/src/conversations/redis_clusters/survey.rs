@@ -1,0 +1,86 @@
+//! Keeps the largest and the hottest slot of each primary, for the status.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Age, ClusterNodeId, ClusterPicture, GroupConfig, Instant, NotableSlots, PictureNode};
+
+use super::calls::{Calls, KeptLinks};
+use super::sizes::notable;
+use crate::conversations::{LeaderContext, all};
+
+/// How often a primary is asked: one with `CLUSTER SLOT-STATS`; one whose slots are counted one by one; that after a large change.
+const STATS_EVERY_MS: Age = 30_000;
+const COUNT_EVERY_MS: Age = 600_000;
+const CHANGED_EVERY_MS: Age = 5_000;
+
+struct Surveyed {
+    at: Instant,
+    slots: u64,
+    keys: u64,
+    found: Option<NotableSlots>,
+}
+
+#[derive(Default)]
+pub(super) struct Survey {
+    primaries: BTreeMap<ClusterNodeId, Surveyed>,
+    /// When it is the turn of this Redis Cluster to count slot by slot.
+    turn: Option<Instant>,
+}
+
+/// Whether the slots of a primary must be counted one by one.
+fn is_counted(node: &PictureNode) -> bool {
+    node.facts()
+        .is_some_and(|facts| facts.keys > 0 && !facts.release.has_slot_stats())
+}
+
+impl Survey {
+    fn is_due(&self, id: &ClusterNodeId, node: &PictureNode, now: Instant) -> bool {
+        let Some(facts) = node.facts() else { return false };
+        let Some(last) = self.primaries.get(id) else {
+            return true;
+        };
+        let has_changed = last.slots != node.slots.count() || last.keys.abs_diff(facts.keys) > last.keys / 4;
+        let every_ms = match facts.release.has_slot_stats() {
+            _ if has_changed => CHANGED_EVERY_MS,
+            true => STATS_EVERY_MS,
+            false => COUNT_EVERY_MS,
+        };
+        now.since(last.at) >= every_ms
+    }
+
+    /// Asks the primaries that are due.
+    pub(super) async fn renew(&mut self, context: &dyn LeaderContext, config: &GroupConfig, picture: &ClusterPicture) {
+        let kept = &KeptLinks::default();
+        let calls = Calls { context, config, kept };
+        let due = picture.primaries();
+        let mut due = Vec::from_iter(due.filter(|(_, id, node)| self.is_due(id, node, picture.at)));
+        let reserved = self.turn.take();
+        if due.iter().any(|(.., node)| is_counted(node)) {
+            let turn = reserved.unwrap_or_else(|| context.redis_clusters().turn_to_count(picture.at));
+            if picture.at < turn {
+                self.turn = Some(turn);
+                due.retain(|(.., node)| !is_counted(node));
+            }
+        }
+        let asked = due.into_iter().filter_map(|(_, id, node)| {
+            let facts = node.facts()?;
+            Some(async move {
+                let found = match facts.keys {
+                    0 => None,
+                    _ => notable(calls, node.address, &node.slots, facts.release.has_slot_stats()).await,
+                };
+                let (at, slots, keys) = (picture.at, node.slots.count(), facts.keys);
+                (id.clone(), Surveyed { at, slots, keys, found })
+            })
+        });
+        let asked: Vec<(ClusterNodeId, Surveyed)> = all(asked).await;
+        self.primaries.extend(asked);
+        self.primaries.retain(|id, _| picture.is_primary(id));
+    }
+
+    pub(super) fn found(&self) -> BTreeMap<ClusterNodeId, NotableSlots> {
+        let all = self.primaries.iter();
+        all.filter_map(|(id, surveyed)| Some((id.clone(), surveyed.found?)))
+            .collect()
+    }
+}

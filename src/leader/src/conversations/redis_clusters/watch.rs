@@ -1,0 +1,341 @@
+//! Watches one Redis Cluster, turn by turn. On the leader each turn also takes the next step.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use cfgserver_model::{
+    Age, ClusterPicture, ClusterWork, GroupConfig, Instant, PlannedWork, RedisCluster, RedisClusterName, Revision,
+    ShardMove, Term,
+};
+use cfgserver_redis_cluster::{
+    ClusterOrder, ClusterScene, ClusterSightings, ClusterStep, Next, OrderKind, known_nodes, next_step,
+};
+use cfgserver_state::{Command, RedisClusterChange, State};
+
+use super::calls::{Calls, KeptLinks};
+use super::orders::Orders;
+use super::questions::Questions;
+use super::slot_run::SlotRun;
+use super::survey::Survey;
+use crate::conversations::LeaderContext;
+
+/// The pause between two turns: while nothing goes on, while something waits, and while clients do.
+const CALM_MS: Age = 1_000;
+const WAITING_MS: Age = 250;
+const MOVING_MS: Age = 20;
+/// For so long after the last news every turn asks everything: the other nodes suspect a silent one only after a timeout.
+const ALERT_MS: Age = 20_000;
+/// How often everything is asked otherwise: while something is amiss, and while all is well.
+const AMISS_EVERY_MS: Age = 2_000;
+const CALM_EVERY_MS: Age = 10_000;
+/// The same orders are not given again sooner: nodes need a moment to show what they have done.
+const AGAIN_MS: Age = 1_000;
+/// The same after an order that failed.
+const FAILED_MS: Age = 5_000;
+
+pub struct ClusterWatch {
+    name: RedisClusterName,
+    questions: Questions,
+    /// The connections for work on slots, while there is some.
+    kept: KeptLinks,
+    survey: Survey,
+    picture: Option<Arc<ClusterPicture>>,
+    news_at: Option<Instant>,
+    /// What the last turn knew of the state.
+    known: Concerns,
+    /// The promotion that this node has ordered.
+    ordered: Option<ShardMove>,
+    last_orders: Option<LastOrders>,
+    /// What the work waits for, and since when no step was taken.
+    waits: Option<(String, Instant)>,
+}
+
+struct LastOrders {
+    orders: Vec<ClusterOrder>,
+    again_at: Instant,
+    fault: Option<String>,
+}
+
+/// The part of the state that the next step depends on.
+type Concerns = (Option<Revision>, Vec<Revision>, PlannedWork);
+
+impl ClusterWatch {
+    pub fn new(name: RedisClusterName) -> Self {
+        Self {
+            name,
+            questions: Questions::new(GroupConfig::default(), ClusterSightings::default()),
+            kept: KeptLinks::default(),
+            survey: Survey::default(),
+            picture: None,
+            news_at: None,
+            known: Concerns::default(),
+            ordered: None,
+            last_orders: None,
+            waits: None,
+        }
+    }
+
+    /// Whether a state has news for which the next turn should not wait.
+    pub fn is_concerned(&self, state: &State) -> bool {
+        self.known != self.concerns(state)
+    }
+
+    fn concerns(&self, state: &State) -> Concerns {
+        let cluster = state.redis_cluster(self.name.as_str());
+        let is_its = |host| cluster.is_some_and(|cluster| cluster.nodes_on(host).next().is_some());
+        let drains = state.drains().filter(|(host, _)| is_its(**host));
+        (
+            cluster.map(|cluster| cluster.version),
+            drains.map(|(_, drain)| drain.version).collect(),
+            state.header().planned_work,
+        )
+    }
+
+    /// Asks the nodes, and takes the next step if this node leads. Returns the pause until the next turn; `None` when the Redis Cluster
+    /// is gone from the state.
+    pub async fn turn(&mut self, context: &dyn LeaderContext) -> Option<Duration> {
+        let (state, began) = (context.state(), context.now());
+        let Some(cluster) = state.redis_cluster(self.name.as_str()) else {
+            context.redis_clusters().forget(&self.name);
+            return None;
+        };
+        let config = state.config_of(&cluster.config);
+        let has_other_login = config.access() != self.questions.config.access();
+        if has_other_login {
+            self.questions = Questions::new(config, std::mem::take(&mut self.questions.sightings));
+        } else {
+            self.questions.config = config;
+        }
+        if has_other_login || cluster.work.slots.is_none() || context.term().is_none() {
+            self.kept = KeptLinks::default();
+        }
+        let is_concerned = self.is_concerned(&state) || has_other_login;
+        self.known = self.concerns(&state);
+        // No step goes by answers from before this turn.
+        let is_working = context.term().is_some() && self.has_step(context, &state, cluster);
+        let mut pause_ms = CALM_MS;
+        if is_concerned || is_working || self.is_due(began) || self.has_news(began).await {
+            let mut picture = self.look(context, cluster).await;
+            if let Some(term) = context.term() {
+                pause_ms = self.lead(context, term, (&state, cluster), &picture).await;
+            } else {
+                self.waits = None;
+            }
+            if picture.is_calm() && !cluster.work.is_open() && cluster.work.moving.is_none() && !is_working {
+                self.survey.renew(context, &self.questions.config, &picture).await;
+            }
+            picture.notable = self.survey.found();
+            if let Some((why, since)) = &self.waits {
+                (picture.waits, picture.waits_ms) = (vec![why.clone()], context.now().since(*since));
+            }
+            let picture = Arc::new(picture);
+            self.picture = Some(picture.clone());
+            context
+                .redis_clusters()
+                .put(&self.name, picture, self.questions.sightings.clone());
+        }
+        let took_ms = context.now().since(began);
+        Some(Duration::from_millis(pause_ms.saturating_sub(took_ms).max(MOVING_MS)))
+    }
+
+    /// Whether there is something to do, or to wait for, by the last picture as it would be by now.
+    fn has_step(&self, context: &dyn LeaderContext, state: &State, cluster: &RedisCluster) -> bool {
+        let Some(picture) = &self.picture else { return true };
+        let scene = scene(context, state, cluster, picture);
+        let is_soon = |id| scene.replaced_in_ms(id).is_some_and(|ms| ms <= AMISS_EVERY_MS);
+        next_step(&scene, false) != Next::Rest
+            || self.waits.is_some()
+            || picture.nodes.keys().any(is_soon)
+            || known_nodes(cluster, picture) != cluster.nodes
+    }
+
+    fn is_due(&self, now: Instant) -> bool {
+        let Some(picture) = &self.picture else { return true };
+        let is_alert = self
+            .news_at
+            .is_some_and(|at| now.since(at) < ALERT_MS.max(2 * picture.node_timeout_ms));
+        let every_ms = match picture.is_calm() {
+            true => CALM_EVERY_MS,
+            false if is_alert => 0,
+            false => AMISS_EVERY_MS,
+        };
+        now.since(picture.at) + CALM_MS / 2 >= every_ms
+    }
+
+    async fn has_news(&mut self, now: Instant) -> bool {
+        let has_news = self.questions.has_news().await;
+        self.news_at = has_news.then_some(now).or(self.news_at);
+        has_news
+    }
+
+    async fn look(&mut self, context: &dyn LeaderContext, cluster: &RedisCluster) -> ClusterPicture {
+        let slots = |picture: &ClusterPicture| (picture.uncovered.count(), picture.disputed.count());
+        let presences = |picture: &ClusterPicture| picture.nodes.values().map(|node| node.is_up()).collect::<Vec<_>>();
+        let mut picture = self.questions.look(context, cluster).await;
+        // Nodes are asked one after the other: a promotion between two questions looks like slots with no owner, or with two.
+        if slots(&picture) != (0, 0) && self.picture.as_deref().map(slots) != Some(slots(&picture)) {
+            picture = self.questions.look(context, cluster).await;
+        }
+        if self.picture.as_deref().map(presences) != Some(presences(&picture)) {
+            self.news_at = Some(picture.at);
+        }
+        picture
+    }
+
+    /// Takes the next step. Returns the pause after it.
+    async fn lead(
+        &mut self,
+        context: &dyn LeaderContext,
+        term: Term,
+        (state, cluster): (&State, &RedisCluster),
+        picture: &ClusterPicture,
+    ) -> Age {
+        let nodes = known_nodes(cluster, picture);
+        if nodes != cluster.nodes {
+            let on = cluster.version;
+            let is_done = commit(context, &self.name, RedisClusterChange::Nodes { on, nodes })
+                .await
+                .is_some();
+            return if is_done { MOVING_MS } else { CALM_MS };
+        }
+        let was_ordered = self.ordered.is_some() && self.ordered == cluster.work.moving;
+        let scene = scene(context, state, cluster, picture);
+        let next = next_step(&scene, was_ordered);
+        let moves_on = matches!(next, Next::Await(_));
+        let waits = match next {
+            Next::Rest => {
+                (self.waits, self.last_orders) = (None, None);
+                let due_ms = picture.nodes.keys().filter_map(|id| scene.replaced_in_ms(id));
+                return due_ms.filter(|ms| *ms > 0).fold(CALM_MS, Age::min);
+            }
+            Next::Wait(why) | Next::Await(why) => Some(why),
+            Next::Step(ClusterStep { job: Some(job), .. }) => {
+                let (config, kept) = (&self.questions.config, &self.kept);
+                let waited_ms = self.waits.as_ref().map_or(0, |(_, since)| context.now().since(*since));
+                let run = SlotRun::new(Calls { context, config, kept }, term, cluster, picture, waited_ms);
+                run.run(*job).await.err()
+            }
+            Next::Step(step) => self.take(context, term, cluster, step).await.err(),
+        };
+        let since = self
+            .waits
+            .take()
+            .filter(|_| !moves_on)
+            .map_or(context.now(), |(_, since)| since);
+        self.waits = waits.map(|why| (why, since));
+        match &self.waits {
+            Some(_) if context.now().since(since) > ALERT_MS => CALM_MS,
+            // A spare takes a moment for each step, unless it copies.
+            Some(_) if cluster.work.replacing.is_some() && !moves_on && context.now().since(since) < CALM_MS => {
+                3 * MOVING_MS
+            }
+            // Clients miss keys that have moved until the successor of a dead source is told.
+            Some(_) if cluster.work.slots.is_some() => 3 * MOVING_MS,
+            Some(_) if cluster.work.moving.is_none() && cluster.work.recovery.is_none() => WAITING_MS,
+            _ => MOVING_MS,
+        }
+    }
+
+    /// Commits a step, and gives its orders. The error says what the step waits for.
+    async fn take(
+        &mut self,
+        context: &dyn LeaderContext,
+        term: Term,
+        cluster: &RedisCluster,
+        step: ClusterStep,
+    ) -> Result<(), String> {
+        let last = self.last_orders.as_ref().filter(|last| last.orders == step.orders);
+        if let Some(last) = last.filter(|last| context.now() < last.again_at) {
+            let given = || {
+                last.orders
+                    .first()
+                    .map(|order| format!("{} was told {}", order.address, order.kind))
+            };
+            return Err(last.fault.clone().or_else(given).unwrap_or_default());
+        }
+        let config = self.questions.config.clone();
+        let mut orders = Orders {
+            context,
+            term,
+            cluster,
+            config: &config,
+            planned_at: context.now(),
+            was_sent: AtomicBool::new(false),
+        };
+        let mut fault = orders.against(&step.orders).await;
+        let committed;
+        if let Some(work) = step.work.filter(|work| fault.is_none() && **work != cluster.work) {
+            committed = commit_work(context, cluster, work).await?;
+            orders.cluster = &committed;
+        }
+        if step.orders.is_empty() {
+            return Ok(());
+        }
+        if fault.is_none() {
+            fault = orders.give(&step.orders).await.err();
+            self.ordered = orders
+                .cluster
+                .work
+                .moving
+                .clone()
+                .filter(|_| *orders.was_sent.get_mut());
+        }
+        let migrates = step
+            .orders
+            .iter()
+            .any(|order| matches!(order.kind, OrderKind::Migrate { .. }));
+        if let Some(fault) = fault.as_ref().filter(|_| migrates) {
+            let mut work = Box::new(orders.cluster.work.clone());
+            let batches = work.slots.iter_mut().filter_map(|slots| slots.batch.as_mut());
+            batches.for_each(|batch| batch.fault.clone_from(fault));
+            commit_work(context, orders.cluster, work).await?;
+            return Err(fault.clone());
+        }
+        self.last_orders = Some(LastOrders {
+            orders: step.orders,
+            again_at: context.now().plus(if fault.is_some() { FAILED_MS } else { AGAIN_MS }),
+            fault: fault.clone(),
+        });
+        fault.map_or(Ok(()), Err)
+    }
+}
+
+/// Returns the record with this work, as it was committed.
+pub(super) async fn commit_work(
+    context: &dyn LeaderContext,
+    cluster: &RedisCluster,
+    work: Box<ClusterWork>,
+) -> Result<RedisCluster, String> {
+    let change = RedisClusterChange::Work {
+        on: cluster.version,
+        work: work.clone(),
+    };
+    let version = commit(context, &cluster.name, change).await;
+    Ok(RedisCluster {
+        version: version.ok_or("the next step is not committed yet")?,
+        work: *work,
+        ..cluster.clone()
+    })
+}
+
+/// Returns the new version of the record. What was refused is planned again by the next turn.
+async fn commit(context: &dyn LeaderContext, name: &RedisClusterName, change: RedisClusterChange) -> Option<Revision> {
+    let name = name.clone();
+    let reply = context.propose(Command::RedisCluster { name, change }, None).await;
+    reply.ok()?.done_at()
+}
+
+pub(super) fn scene<'a>(
+    context: &dyn LeaderContext,
+    state: &'a State,
+    cluster: &'a RedisCluster,
+    picture: &'a ClusterPicture,
+) -> ClusterScene<'a> {
+    ClusterScene {
+        state,
+        cluster,
+        picture,
+        times: state.times(context.times()),
+    }
+}

@@ -1,0 +1,232 @@
+//! Changes the settings of instances: what each one lacks, on the connection on which that was read.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cfgserver_failover::detection::{AskError, AskErrorKind};
+use cfgserver_model::redis_settings::{DECISIVE, Stop, begun, stopped_now};
+use cfgserver_model::resp::request;
+use cfgserver_model::{Address, Facts, Group, GroupId, InstanceLogin, Revision, RunId, Term};
+use cfgserver_state::State;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tracing::{info, warn};
+
+use crate::conversations::settings::{change_settings, read_replies, requests_for, unanswered};
+use crate::conversations::standing::open_beside;
+use crate::conversations::{ASK_LIMIT, Fence, InstanceConnection, LeaderContext, OrderError, Request, may_act};
+use crate::rollout::{Changed, Difference, RolloutEngine, SeenSettings, WantedSettings, instances, may_change, wanted};
+
+/// CONFIG REWRITE may wait for a slow disk.
+const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+
+/// Changes groups at the same time, and the instances of each one after the other. When one fails, no further one is begun.
+pub(super) async fn groups(
+    context: &dyn LeaderContext,
+    term: Term,
+    engine: &mut RolloutEngine,
+    state: &State,
+    groups: &[GroupId],
+) {
+    let Some(begun) = state.rollout().map(|rollout| rollout.begun) else {
+        return;
+    };
+    let failed = &AtomicBool::new(false);
+    let groups = groups.iter().filter_map(|id| state.group(*id));
+    let mut changing: FuturesUnordered<_> = groups
+        .map(|group| async move {
+            let mut results = Vec::new();
+            for address in instances(group) {
+                if failed.load(Ordering::Relaxed) {
+                    break;
+                }
+                let change = Change {
+                    context,
+                    term,
+                    begun,
+                    group,
+                    address,
+                };
+                if let Some(changed) = change.carry_out().await {
+                    let has_failed = !matches!(changed, Changed::Set(_) | Changed::NotSent);
+                    failed.fetch_or(has_failed, Ordering::Relaxed);
+                    results.push((address, changed));
+                }
+            }
+            (group, results)
+        })
+        .collect();
+    while let Some((group, results)) = changing.next().await {
+        for (address, changed) in results {
+            engine.changed(group, address, changed, context.now());
+        }
+    }
+}
+
+/// The change of one instance.
+struct Change<'a> {
+    context: &'a dyn LeaderContext,
+    term: Term,
+    begun: Revision,
+    group: &'a Arc<Group>,
+    address: Address,
+}
+
+impl Change<'_> {
+    /// `None` if it has what is wanted, as far as that is known.
+    async fn carry_out(&self) -> Option<Changed> {
+        let (context, group, address) = (self.context, self.group, self.address);
+        let state = context.state();
+        let wanted = wanted(&state, group);
+        let rollout = state.rollout();
+        let is_unsaved = rollout.is_some_and(|rollout| rollout.unsaved.contains(&address));
+        let unsure = rollout.map(|rollout| rollout.wanted.unsure.clone()).unwrap_or_default();
+        let lacks = |seen: &SeenSettings| [seen.differences(&wanted), seen.unsure(&wanted, &unsure)].concat();
+        let known = context.redis_settings().get(address).cloned();
+        if !is_unsaved && known.is_none_or(|known| lacks(&known).is_empty()) {
+            return None;
+        }
+        if !may_act(context, group).await {
+            return Some(Changed::NotSent);
+        }
+        let login = InstanceLogin::new(address, &group.config);
+        let mut connection = match open_beside(context, (login, self.term), ASK_LIMIT).await {
+            Ok(connection) => connection,
+            Err(error) => return Some(self.unreachable(unanswered(&error))),
+        };
+        // One that is not on record yet may be a stranger at this address.
+        let recorded = group.members.get(&address).and_then(|member| member.run_id.as_ref());
+        let Some(process) = recorded.filter(|recorded| **recorded == connection.facts().run_id) else {
+            return Some(self.unreachable(SeenSettings::Silent(AskError::other("another process runs there now"))));
+        };
+        let connection = connection.as_mut();
+        let seen = match self.read(connection, &wanted).await {
+            Ok(seen) => seen,
+            Err(error) => return Some(self.unreachable(unanswered(&error))),
+        };
+        let differences = lacks(&seen);
+        self.know(seen);
+        if differences.is_empty() && !is_unsaved {
+            return None;
+        }
+        let settings = differences
+            .iter()
+            .map(|one| (one.setting.first_name.to_owned(), one.wanted.clone()));
+        let settings: Vec<(String, String)> = settings.collect();
+        let before = self.stopped().await;
+        info!(target: "cfgserver::control", group = %group.name, %address, ?settings, "order to change settings");
+        let result = self.change(connection, process, &settings).await;
+        if let Err(error) = &result {
+            warn!(target: "cfgserver::control", group = %group.name, %address, %error, "settings not changed");
+        }
+        let saved = match result {
+            Ok(saved) => saved,
+            Err(OrderError::LeaseLost) => return Some(Changed::NotSent),
+            Err(OrderError::Refused(text)) => return Some(Changed::Refused(text)),
+            Err(error) => return Some(Changed::Silent(error.to_string())),
+        };
+        let seen = match self.read(connection, &wanted).await {
+            Ok(seen) => seen,
+            Err(error) => return Some(Changed::Silent(error.to_string())),
+        };
+        let left = seen.differences(&wanted);
+        self.know(seen);
+        let begun = begun(&before, &self.stopped().await);
+        if let Some(stop) = begun.into_iter().find(|stop| stop.refuses_clients()) {
+            return Some(self.take_back(connection, process, &wanted, &differences, stop).await);
+        }
+        Some(match left.first() {
+            // Otherwise it would be changed for ever.
+            Some(one) => Changed::Refused(format!("it has {} {} after CONFIG SET", one.setting.name, one.present)),
+            None => Changed::Set(saved),
+        })
+    }
+
+    /// The settings that the instance has, read on the connection on which they are changed.
+    async fn read(
+        &self,
+        connection: &mut dyn InstanceConnection,
+        wanted: &WantedSettings,
+    ) -> Result<SeenSettings, OrderError> {
+        let replies = connection.send(&requests_for(wanted), &|_| true, ASK_LIMIT).await?;
+        Ok(read_replies(wanted, replies))
+    }
+
+    /// Changes settings, while the roll-out that asked for it goes on.
+    async fn change(
+        &self,
+        connection: &mut dyn InstanceConnection,
+        process: &RunId,
+        settings: &[(String, String)],
+    ) -> Result<Result<(), String>, OrderError> {
+        let context = self.context;
+        let is_wanted = |state: &State, _: &Facts| {
+            // It may have left its group, or be quarantined, since the step was planned.
+            let group = state.group(self.group.id);
+            let is_ours = group.is_some_and(|group| instances(group).contains(&self.address));
+            let foreign = context.sightings().foreign_sentinels(self.group.id, context.now());
+            let wall = context.times().wall;
+            is_ours && may_change(state, self.begun, self.group, foreign.first().copied(), wall)
+        };
+        let fence = Fence {
+            context,
+            process,
+            is_wanted: &is_wanted,
+            limit: CHANGE_LIMIT,
+        };
+        change_settings(&fence, connection, settings).await
+    }
+
+    /// What the instance does not do for its clients, as a new one sees it.
+    async fn stopped(&self) -> BTreeSet<Stop> {
+        let settings = DECISIVE.iter().map(|name| request(["CONFIG", "GET", name]));
+        let requests: Vec<Request> = std::iter::once(request(["INFO"])).chain(settings).collect();
+        let login = InstanceLogin::new(self.address, &self.group.config);
+        let replies = self.context.links().ask(login, requests, ASK_LIMIT).await;
+        match replies.map_err(AskError::from) {
+            Ok(replies) => stopped_now(&replies),
+            Err(error) if error.kind == AskErrorKind::Full => BTreeSet::from([Stop::Clients]),
+            Err(_) => BTreeSet::new(),
+        }
+    }
+
+    /// Gives the instance its former values on the connection that is still open: no other may be let in any more.
+    async fn take_back(
+        &self,
+        connection: &mut dyn InstanceConnection,
+        process: &RunId,
+        wanted: &WantedSettings,
+        differences: &[Difference],
+        stop: Stop,
+    ) -> Changed {
+        let former = differences
+            .iter()
+            .map(|one| (one.setting.first_name.to_owned(), one.present.clone()));
+        let restored = self.change(connection, process, &former.collect::<Vec<_>>()).await;
+        if let Ok(seen) = self.read(connection, wanted).await {
+            self.know(seen);
+        }
+        let (group, address) = (&self.group.name, self.address);
+        warn!(target: "cfgserver::control", %group, %address, ?stop, ?restored, "clients were refused after a change of settings");
+        let [refuses, _] = stop.verbs();
+        let what = stop.what();
+        Changed::RefusedClients(match restored {
+            Ok(_) => format!("with the new values it {refuses} {what}. It has its former values again"),
+            Err(error) => format!("since its change it {refuses} {what}. Its former values could not be set: {error}"),
+        })
+    }
+
+    /// It is left alone until it is asked again.
+    fn unreachable(&self, seen: SeenSettings) -> Changed {
+        self.know(seen);
+        Changed::NotSent
+    }
+
+    fn know(&self, seen: SeenSettings) {
+        self.context
+            .redis_settings()
+            .put(self.address, seen, self.context.now());
+    }
+}

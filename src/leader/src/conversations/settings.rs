@@ -1,0 +1,230 @@
+//! Reads and changes settings of an instance.
+
+use cfgserver_failover::detection::{explained, says_out_of_memory};
+use cfgserver_model::resp::{Reply, request};
+
+use crate::conversations::{Fence, InstanceConnection, OrderError, Request};
+use crate::rollout::{SeenSettings, WantedSettings, asked_for};
+
+/// The settings that match one pattern, with their values; or the error text of the instance.
+pub(super) type ConfigReply = Result<Vec<(String, String)>, String>;
+
+/// Requests for the settings of which values are wanted.
+pub(super) fn requests_for(wanted: &WantedSettings) -> Vec<Request> {
+    let get = |name| request(["CONFIG", "GET", name]);
+    asked_for(wanted).map(|setting| get(setting.first_name)).collect()
+}
+
+/// What an instance has of the settings that are wanted, by its replies.
+pub(super) fn read_replies(wanted: &WantedSettings, replies: Vec<Reply>) -> SeenSettings {
+    SeenSettings::read(wanted, replies.into_iter().map(pairs).collect())
+}
+
+pub(super) fn unanswered(error: &OrderError) -> SeenSettings {
+    SeenSettings::Silent(error.clone().into())
+}
+
+pub(super) fn pairs(reply: Reply) -> ConfigReply {
+    let text = |reply: &Reply| match reply {
+        Reply::Bulk(text) => String::from_utf8_lossy(text).into_owned(),
+        _ => String::new(),
+    };
+    match reply {
+        Reply::Array(words) => Ok(words
+            .chunks_exact(2)
+            .map(|pair| (text(&pair[0]), text(&pair[1])))
+            .collect()),
+        Reply::Error(error) => Err(explained(&error).into_owned()),
+        _ => Err("its reply to CONFIG GET is no list".to_owned()),
+    }
+}
+
+/// Changes settings and saves the configuration, in one transaction if the instance accepts one. The inner error is that of
+/// CONFIG REWRITE: the settings hold until the instance restarts.
+pub(super) async fn change_settings(
+    fence: &Fence<'_>,
+    connection: &mut dyn InstanceConnection,
+    settings: &[(String, String)],
+) -> Result<Result<(), String>, OrderError> {
+    let (mut unsaved, mut way) = (None, Way::Transaction);
+    loop {
+        let replies = fence
+            .send(connection, &requests(settings, unsaved.is_none(), way))
+            .await?;
+        match outcome(&replies, settings.len(), way) {
+            Outcome::Set(saved) => return Ok(unsaved.map_or(saved, Err)),
+            Outcome::Refused(text) => return Err(OrderError::Refused(text)),
+            Outcome::OutOfMemory => way = Way::OneByOne,
+            Outcome::NotSaved(text) if settings.is_empty() => return Ok(Err(text)),
+            Outcome::NotSaved(text) => unsaved = Some(text),
+        }
+    }
+}
+
+/// How changes are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    /// All together.
+    Transaction,
+    /// A full instance refuses transactions, also those that give it more memory.
+    OneByOne,
+}
+
+/// What came of a change.
+#[derive(Debug, PartialEq, Eq)]
+enum Outcome {
+    /// The settings hold; the error is that of CONFIG REWRITE.
+    Set(Result<(), String>),
+    Refused(String),
+    /// Nothing was changed, because CONFIG REWRITE is forbidden.
+    NotSaved(String),
+    /// Nothing was changed, because the instance is full.
+    OutOfMemory,
+}
+
+fn requests(settings: &[(String, String)], saves: bool, way: Way) -> Vec<Request> {
+    let set = settings
+        .iter()
+        .map(|(name, value)| request(["CONFIG", "SET", name, value]));
+    let rewrite = saves.then(|| request(["CONFIG", "REWRITE"]));
+    let changes = set.chain(rewrite);
+    match way {
+        Way::Transaction => {
+            let begin = std::iter::once(request(["MULTI"]));
+            begin.chain(changes).chain([request(["EXEC"])]).collect()
+        }
+        Way::OneByOne => changes.collect(),
+    }
+}
+
+/// The outcome of a change of `count` settings.
+fn outcome(replies: &[Reply], count: usize, way: Way) -> Outcome {
+    let error = |reply: &Reply| match reply {
+        Reply::Error(text) => Some(explained(text).into_owned()),
+        _ => None,
+    };
+    let results = match (way, replies) {
+        (Way::OneByOne, results) => results,
+        (Way::Transaction, [_, .., Reply::Array(results)]) => results,
+        // Without a transaction they were carried out one by one.
+        (Way::Transaction, [Reply::Error(_), results @ .., _]) => results,
+        (Way::Transaction, [_, queued @ .., exec]) => {
+            let refused = queued.iter().take(count).find_map(error);
+            let not_saved = queued.get(count).and_then(error);
+            return match (refused, not_saved) {
+                _ if queued.iter().any(says_out_of_memory) => Outcome::OutOfMemory,
+                (Some(text), _) => Outcome::Refused(text),
+                (None, Some(text)) => Outcome::NotSaved(text),
+                (None, None) => Outcome::Refused(error(exec).unwrap_or_else(|| "EXEC has no result".to_owned())),
+            };
+        }
+        (Way::Transaction, _) => return Outcome::Refused("replies are missing".to_owned()),
+    };
+    match results.iter().take(count).find_map(error) {
+        Some(text) => Outcome::Refused(text),
+        None => Outcome::Set(results.get(count).and_then(error).map_or(Ok(()), Err)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queued() -> Reply {
+        Reply::Simple("QUEUED".into())
+    }
+
+    fn error(text: &'static str) -> Reply {
+        Reply::error(text)
+    }
+
+    /// The outcome of a transaction with one setting.
+    fn transacted(replies: &[Reply]) -> Outcome {
+        outcome(replies, 1, Way::Transaction)
+    }
+
+    /// Otherwise no instance that is full could ever get more memory.
+    #[test]
+    fn a_full_instance_gets_the_changes_one_by_one() {
+        let full = || error("OOM command not allowed when used memory > 'maxmemory'.");
+        let refused = [Reply::OK, full(), full(), error("EXECABORT")];
+        assert_eq!(transacted(&refused), Outcome::OutOfMemory);
+        let settings = [("maxmemory".to_owned(), "1".to_owned())];
+        let saves = true;
+        let sent = requests(&settings, saves, Way::OneByOne);
+        assert_eq!(
+            sent,
+            [
+                request(["CONFIG", "SET", "maxmemory", "1"]),
+                request(["CONFIG", "REWRITE"])
+            ]
+        );
+        let one_by_one = |replies: &[Reply]| outcome(replies, 1, Way::OneByOne);
+        assert_eq!(one_by_one(&[Reply::OK, Reply::OK]), Outcome::Set(Ok(())));
+        let unsaved = one_by_one(&[Reply::OK, error("ERR no file")]);
+        assert_eq!(unsaved, Outcome::Set(Err("ERR no file".to_owned())));
+        assert_eq!(
+            one_by_one(&[error("ERR x"), Reply::OK]),
+            Outcome::Refused("ERR x".to_owned())
+        );
+    }
+
+    #[test]
+    fn settings_are_changed_and_saved_in_one_transaction() {
+        let settings = [
+            ("maxmemory".to_owned(), "1".to_owned()),
+            ("save".to_owned(), String::new()),
+        ];
+        let saves = true;
+        let requests = requests(&settings, saves, Way::Transaction);
+        let shown = |words: &Request| {
+            words
+                .iter()
+                .map(|word| String::from_utf8_lossy(word).into_owned())
+                .collect()
+        };
+        let shown: Vec<Vec<String>> = requests.iter().map(shown).collect();
+        let shown: Vec<String> = shown.iter().map(|words| words.join(" ")).collect();
+        assert_eq!(
+            shown,
+            [
+                "MULTI",
+                "CONFIG SET maxmemory 1",
+                "CONFIG SET save ",
+                "CONFIG REWRITE",
+                "EXEC"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_refused_setting_is_told_from_a_file_that_cannot_be_written() {
+        let exec = |first: Reply, second: Reply| [Reply::OK, queued(), queued(), Reply::Array(vec![first, second])];
+        assert_eq!(transacted(&exec(Reply::OK, Reply::OK)), Outcome::Set(Ok(())));
+        let no_file = transacted(&exec(Reply::OK, error("ERR no file")));
+        assert_eq!(no_file, Outcome::Set(Err("ERR no file".to_owned())));
+        let refused = transacted(&exec(error("ERR invalid"), Reply::OK));
+        assert_eq!(refused, Outcome::Refused("ERR invalid".to_owned()));
+    }
+
+    #[test]
+    fn a_forbidden_command_discards_the_transaction() {
+        let aborted = |set: Reply, rewrite: Reply| transacted(&[Reply::OK, set, rewrite, error("EXECABORT")]);
+        assert_eq!(
+            aborted(queued(), error("NOPERM")),
+            Outcome::NotSaved("NOPERM".to_owned())
+        );
+        assert_eq!(
+            aborted(error("NOPERM"), error("NOPERM")),
+            Outcome::Refused("NOPERM".to_owned())
+        );
+        assert_eq!(aborted(queued(), queued()), Outcome::Refused("EXECABORT".to_owned()));
+        let one_by_one = [
+            error("ERR unknown"),
+            Reply::OK,
+            error("ERR no file"),
+            error("ERR unknown"),
+        ];
+        assert_eq!(transacted(&one_by_one), Outcome::Set(Err("ERR no file".to_owned())));
+    }
+}

@@ -1,0 +1,49 @@
+//! Where the settings of instances differ from what is wanted, and from each other.
+
+use std::time::Duration;
+
+use cfgserver_model::InstanceLogin;
+use cfgserver_model::resp::request;
+
+use crate::conversations::rollout::look_at_settings;
+use crate::conversations::settings::pairs;
+use crate::conversations::{LeaderContext, all};
+use crate::rollout::{ConfigSurvey, FleetConfig, SettingPlace, SettingsReport, instances};
+
+/// Longest wait for all settings of an instance.
+const READ_LIMIT: Duration = Duration::from_secs(3);
+
+/// How far the roll-out is, and which instances are not as wanted.
+pub fn report_settings(context: &dyn LeaderContext) -> SettingsReport {
+    look_at_settings(context, &context.state(), SettingsReport::new)
+}
+
+/// Asks all instances for the settings that match a pattern.
+pub async fn survey_settings(context: &dyn LeaderContext, pattern: &str) -> FleetConfig {
+    let state = context.state();
+    let places = state.groups().flat_map(|group| {
+        let place = |address| {
+            let place = SettingPlace {
+                address,
+                group: group.name.clone(),
+            };
+            (place, InstanceLogin::new(address, &group.config))
+        };
+        instances(group).into_iter().map(place)
+    });
+    let asked = places.map(|(place, login)| async move {
+        let asked = vec![request(["CONFIG", "GET", pattern])];
+        (place, context.links().ask(login, asked, READ_LIMIT).await)
+    });
+    let replies: Vec<_> = all(asked).await;
+    let mut survey = ConfigSurvey::default();
+    for (place, replies) in replies {
+        match replies.map(|replies| replies.into_iter().next().map(pairs)) {
+            Ok(Some(Ok(settings))) => survey.add(&place, settings),
+            Ok(Some(Err(refusal))) => survey.add_silent(&place, &refusal),
+            Ok(None) => survey.add_silent(&place, "its reply is empty"),
+            Err(error) => survey.add_silent(&place, &error.to_string()),
+        }
+    }
+    survey.finish()
+}

@@ -1,0 +1,181 @@
+//! Visits to instances that are no members: those that join a group by plan, and those that have left one.
+//!
+//! What does not live here: which one is visited when, and whether an order may be written (`crate::planned_work`).
+
+use std::time::Duration;
+
+use cfgserver_failover::detection::{AskError, parse_info};
+use cfgserver_failover::planner::Order;
+use cfgserver_model::resp::{Reply, request};
+use cfgserver_model::{Facts, InstanceLogin, Term};
+use cfgserver_state::State;
+
+use crate::conversations::rollout::read_settings;
+use crate::conversations::{
+    Fence, LeaderContext, Leaving, OrderConnection, OrderError, Request, Writes, access, let_go_on, may_act,
+};
+use crate::planned_work::{Admission, StaleReads, Visit, VisitOrder, may_order, setting_value};
+use crate::rollout::{Difference, wanted};
+
+/// Longest wait for INFO, and for a connection.
+const LOOK_LIMIT: Duration = Duration::from_millis(1_000);
+
+/// Carries out a visit. Returns INFO of the instance.
+pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<Facts, AskError> {
+    let Some(group) = context.state().group(visit.group).cloned() else {
+        return Err(AskError::other("its group is gone"));
+    };
+    let login = InstanceLogin::new(visit.address, &group.config);
+    if visit.order != VisitOrder::Look && !may_act(context, &group).await {
+        return Err(AskError::other("this cluster only watches"));
+    }
+    let admission = match &visit.order {
+        VisitOrder::Look => return look(context, login).await,
+        VisitOrder::Copy { from, .. } => access::admission(context, group.as_ref().into(), visit.address, *from).await,
+        VisitOrder::Detach { .. } => Ok(Admission::default()),
+    };
+    let done = match admission {
+        Ok(admission) => turn(context, term, login, visit, &admission)
+            .await
+            .map_err(AskError::from),
+        Err(reason) => Err(AskError::other(reason)),
+    };
+    if let Err(error) = &done {
+        let (group, address) = (&group.name, visit.address);
+        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "order failed");
+    }
+    done
+}
+
+/// INFO of an instance.
+pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<Facts, AskError> {
+    let replies = context.links().ask(login, vec![request(["INFO"])], LOOK_LIMIT).await;
+    read_info(replies?.first())
+}
+
+/// The facts of an INFO reply, or why there are none.
+pub(super) fn read_info(reply: Option<&Reply>) -> Result<Facts, AskError> {
+    match reply {
+        Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(AskError::other),
+        Some(Reply::Error(refusal)) => Err(AskError::of_reply(refusal)),
+        _ => Err(AskError::other("it sent no INFO")),
+    }
+}
+
+/// Has a process follow an address. On one connection: the process is the one that is meant, clients cannot write any more
+/// where Redis can hold them back (6.2), it is still as it was, and then the order.
+async fn turn(
+    context: &dyn LeaderContext,
+    term: Term,
+    login: InstanceLogin,
+    visit: &Visit,
+    admission: &Admission,
+) -> Result<Facts, OrderError> {
+    let Some(process) = visit.order.turns() else {
+        return Err(OrderError::LeaseLost);
+    };
+    let (group, address) = (visit.group, login.address);
+    let stale_reads = stale_reads(context, login.clone()).await;
+    let is_wanted = |state: &State, facts: &Facts| may_order(state, visit, facts, context.times().wall);
+    let fence = Fence {
+        context,
+        process,
+        is_wanted: &is_wanted,
+        limit: Fence::ORDER_LIMIT,
+    };
+    let settings = wanted_settings(context, visit, login.clone()).await;
+    let mut connection = open(context, login.clone(), term, &fence).await?;
+    if !admission.requests.is_empty() {
+        tracing::info!(target: "cfgserver::control", %group, %address, "gets the passwords and users of its group");
+        let words = |words: &Vec<String>| words.iter().map(|word| word.clone().into()).collect();
+        let requests: Vec<Request> = admission.requests.iter().map(words).collect();
+        fence.configure(connection.as_mut(), &requests).await?;
+        // Before Redis 6 a new password ends the login of a connection.
+        drop(connection);
+        connection = open(context, login, term, &fence).await?;
+        if admission.saves_users {
+            fence
+                .configure(connection.as_mut(), &[request(["ACL", "SAVE"])])
+                .await?;
+        }
+    }
+    let stale = visit.order.stale_reads(connection.facts());
+    let stale = stale.map(|value| request(["CONFIG", "SET", StaleReads::SETTING, value]));
+    // What the fleet file wants counts most.
+    let settings: Vec<Request> = stale.into_iter().chain(settings).collect();
+    if !settings.is_empty() {
+        match fence.configure(connection.as_mut(), &settings).await {
+            // It has no CONFIG, or this user may not use it. As a master it would take writes.
+            Err(OrderError::Refused(error)) => {
+                tracing::warn!(target: "cfgserver::control", %group, %address, %error, "setting refused, the order goes without it");
+            }
+            done => done?,
+        }
+    }
+    // What clients have written to a former member is deleted when it copies the group again.
+    let state = context.state();
+    let mut writes = Writes::GoOn;
+    if let Some(group) = state.group(visit.group) {
+        let leaving = Leaving { group, address, fence };
+        writes = leaving.account(connection.as_mut()).await;
+    }
+    // Clients may have written since the connection was opened, and not every Redis can hold them back.
+    connection.refresh(LOOK_LIMIT).await?;
+    let mut found = None;
+    for order in visit.order.orders(connection.facts(), stale_reads) {
+        if matches!(order, Order::Follow { .. }) {
+            tracing::info!(target: "cfgserver::control", %group, %address, %order, "order to an instance that is no member");
+        }
+        let done = match order {
+            // It is turned by then, and the pause ends whatever has changed.
+            Order::Unpause => connection.execute(&order, process, &|_| true, LOOK_LIMIT).await,
+            _ => fence.order(connection.as_mut(), &order).await,
+        };
+        match (order, done) {
+            (Order::Follow { .. }, done) => found = done?,
+            // It may not be allowed to this user.
+            (Order::Unpause, _) | (_, Ok(_) | Err(OrderError::Refused(_))) => {}
+            (_, Err(error)) => return Err(error),
+        }
+    }
+    if writes == Writes::Held {
+        let_go_on(connection.as_mut(), process).await;
+    }
+    found.ok_or(OrderError::Refused("no INFO after the order".to_owned()))
+}
+
+/// A connection to an instance that may get the order as it is now.
+async fn open(
+    context: &dyn LeaderContext,
+    login: InstanceLogin,
+    term: Term,
+    fence: &Fence<'_>,
+) -> Result<Box<dyn OrderConnection>, OrderError> {
+    let connection = context.links().open(login, term, LOOK_LIMIT).await?;
+    if fence.may_write(connection.facts()) {
+        Ok(connection)
+    } else {
+        Err(OrderError::LeaseLost)
+    }
+}
+
+/// Requests that give an instance which joins what the fleet file wants of its group: before it serves clients.
+async fn wanted_settings(context: &dyn LeaderContext, visit: &Visit, login: InstanceLogin) -> Vec<Request> {
+    let state = context.state();
+    let group = state
+        .group(visit.group)
+        .filter(|_| matches!(visit.order, VisitOrder::Copy { .. }));
+    let wanted = group.map(|group| wanted(&state, group)).unwrap_or_default();
+    if wanted.is_empty() {
+        return Vec::new();
+    }
+    let lacks = read_settings(context, login, &wanted).await.differences(&wanted);
+    let set = |one: &Difference| request(["CONFIG", "SET", one.setting.first_name, &one.wanted]);
+    lacks.iter().map(set).collect()
+}
+
+async fn stale_reads(context: &dyn LeaderContext, login: InstanceLogin) -> StaleReads {
+    let asked = vec![request(["CONFIG", "GET", StaleReads::SETTING])];
+    let replies = context.links().ask(login, asked, LOOK_LIMIT).await.unwrap_or_default();
+    StaleReads::of(replies.first().and_then(setting_value))
+}

@@ -1,0 +1,73 @@
+//! Splits that an operator has cancelled: an `apply` has begun them, and the groups have not become two. A file that is applied every
+//! night does not begin them again.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Address, GroupName, ValueChange};
+use cfgserver_state::{AppliedFile, BEGUN_SPLITS_LEVEL};
+
+use super::groups::texts;
+use super::plan::Draft;
+use super::{RefusalCode, WantedSplit};
+
+/// Takes the cancelled splits out of a draft, and lists them as left alone. `--overwrite` begins them again.
+pub(super) fn leave_alone(draft: &mut Draft<'_>) -> BTreeMap<GroupName, WantedSplit> {
+    let last = draft.state.header().fleet.clone();
+    let Some(last) = last.filter(|_| !draft.request.overwrite) else {
+        return BTreeMap::new();
+    };
+    let all = std::mem::take(&mut draft.splits).into_iter();
+    let (cancelled, splits): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.partition(|(name, _)| last.splits.contains_key(name));
+    draft.splits = splits;
+    for (name, split) in &cancelled {
+        let set = |addresses: Option<&Vec<Address>>| addresses.into_iter().flatten().copied().collect::<BTreeSet<_>>();
+        let wanted = draft.request.fleet.groups.get(name).map(|group| &group.instances);
+        let (wanted, begun) = (set(wanted), set(last.splits.get(name)));
+        let holds_keys = |address: &&Address| {
+            let found = draft.around.newcomers.get(*address);
+            found.is_some_and(|found| found.as_ref().is_ok_and(|found| found.facts.keys > 0))
+        };
+        let holding: Vec<Address> = wanted.iter().filter(holds_keys).copied().collect();
+        let discard = discard_options(&holding);
+        if wanted == begun {
+            draft.plan.holding.extend(holding);
+            let from = format!("from {}", split.from);
+            draft.keep(name, ValueChange::new("split", from, "cancelled".to_owned()));
+            continue;
+        }
+        let lines = vec![
+            format!(
+                "the split of {} was cancelled. It had the new instances {}, and the file has {}",
+                split.from,
+                texts(&begun),
+                texts(&wanted)
+            ),
+            format!("To begin it with these: --overwrite{discard}"),
+        ];
+        draft.refuse(RefusalCode::Conflict, &[&"groups", name], lines);
+    }
+    cancelled
+}
+
+/// What lets instances join that hold keys.
+pub fn discard_options(holding: &[Address]) -> String {
+    holding
+        .iter()
+        .map(|address| format!(" --discard-data {address}"))
+        .collect()
+}
+
+/// The splits that this `apply` and earlier ones have begun, each with its instances. One that the file no longer has is forgotten.
+pub(super) fn begun(draft: &Draft<'_>, last: &AppliedFile) -> BTreeMap<GroupName, Vec<Address>> {
+    if draft.state.header().level < BEGUN_SPLITS_LEVEL {
+        return last.splits.clone();
+    }
+    let mut begun = last.splits.clone();
+    if !draft.request.is_partial() {
+        begun.retain(|name, _| draft.request.fleet.groups.contains_key(name));
+    }
+    let new = draft.change.splits.values().flatten();
+    begun.extend(new.map(|(name, split)| (name.clone(), split.instances.clone())));
+    begun
+}

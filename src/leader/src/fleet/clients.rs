@@ -1,0 +1,67 @@
+//! Whether the proxies of a pool refuse the clients that its file does not list. Only BDRP can, and with one list for all pools of a
+//! process.
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::pools::{Clients, PoolName};
+use cfgserver_state::State;
+use cfgserver_state::proxies::ClientLists;
+
+use super::effects::few;
+use super::plan::Draft;
+
+/// Adds to the plan where `clients` protects nothing. `after` is the state with everything applied.
+pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+    let request = draft.request;
+    let pools = request.fleet.pools.keys().filter(|pool| request.covers_pool(pool));
+    let changes = |pool: &PoolName| clients_of(draft.state, pool) != clients_of(after, pool);
+    let (listed, others): (Vec<&PoolName>, Vec<&PoolName>) = pools.partition(|pool| clients_of(after, pool).is_some());
+    let lists: Vec<(&PoolName, ClientLists)> = listed
+        .iter()
+        .map(|pool| (*pool, (draft.around.client_lists)(pool)))
+        .collect();
+    let open: BTreeSet<&String> = lists.iter().flat_map(|(_, lists)| &lists.open).collect();
+    let mut lines = Vec::new();
+    if !open.is_empty() {
+        let proxies = few(open.into_iter().cloned());
+        lines.push(format!(
+            "clients protects nothing behind {proxies}: only BDRP refuses others."
+        ));
+    } else if listed.iter().any(|pool| changes(pool)) {
+        lines.push("clients protects nothing behind other proxies than BDRP.".to_owned());
+    }
+    lines.extend(in_one_process(&lists, after));
+    let former: Vec<String> = others
+        .iter()
+        .filter(|pool| changes(pool))
+        .map(ToString::to_string)
+        .collect();
+    if !former.is_empty() {
+        let pools = few(former.into_iter());
+        lines.push(format!(
+            "BDRP keeps its last list of clients for {pools} until it runs without -w."
+        ));
+    }
+    draft.plan.mind.extend(lines);
+}
+
+/// The clients of a pool; `None` if it has no such list.
+fn clients_of<'a>(state: &'a State, pool: &PoolName) -> Option<&'a Clients> {
+    let pool = state.pool(pool.as_str())?;
+    Some(&pool.config.clients).filter(|clients| !clients.is_empty())
+}
+
+/// Names pools that share a BDRP, and not their clients.
+fn in_one_process(lists: &[(&PoolName, ClientLists)], after: &State) -> BTreeSet<String> {
+    let shared = lists
+        .iter()
+        .flat_map(|(pool, lists)| lists.shared.iter().map(move |(other, proxy)| (*pool, other, proxy)));
+    let different = shared.filter(|(pool, other, _)| clients_of(after, pool) != clients_of(after, other));
+    let line = |(pool, other, proxy): (&PoolName, &PoolName, &String)| {
+        let (one, other) = (pool.min(other), pool.max(other));
+        format!(
+            "BDRP at {proxy} has one list of clients for the pools {one} and {other}, which differ: it keeps its old one."
+        )
+    };
+    different.map(line).collect()
+}

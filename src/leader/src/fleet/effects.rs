@@ -1,0 +1,210 @@
+//! What a change does to the settings of groups that exist. It is applied to a copy of the state, so that the plan shows what
+//! happens and not what somebody wrote.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::settings::{self, Row, TABLE};
+use cfgserver_model::text::{count, count_that, have};
+use cfgserver_model::{Group, GroupConfig, GroupName, Mode, OwnSettings, ValueChange};
+use cfgserver_state::{Command, Entry, LEVEL, Outcome, Source, State, apply};
+
+use super::plan::{Draft, FleetPlanLine};
+use super::settings::{rows, text};
+use super::{RefusalCode, clients, homes, joined, newcomers, quorum, redis, regions, sentinels};
+
+/// Names of groups in one line: those that keep a value of their own are many.
+const NAMED_MAX: usize = 2;
+
+/// Adds to the plan what changes of the settings of groups.
+pub(super) fn describe(draft: &mut Draft<'_>) {
+    let Some(mut after) = applied(draft) else { return };
+    if quorum::give_back(draft, &after) {
+        match applied(draft) {
+            Some(complete) => after = complete,
+            None => return,
+        }
+    }
+    let mut own: BTreeMap<(usize, String, String), Vec<GroupName>> = BTreeMap::new();
+    let mut passed_on: BTreeMap<(String, usize), (String, String, usize)> = BTreeMap::new();
+    for (id, group) in after.groups_changed_since(draft.state) {
+        let (Some(before), Some(group)) = (draft.state.group(id), group) else {
+            continue;
+        };
+        for (place, row) in TABLE.iter().enumerate().filter(|(_, row)| differs(row, before, group)) {
+            let (from, to) = (text(row, &before.config), text(row, &group.config));
+            match cause(draft, &after, before, group, row) {
+                Source::Own | Source::BuiltIn => own.entry((place, from, to)).or_default().push(group.name.clone()),
+                passed => passed_on.entry((passed.to_string(), place)).or_insert((from, to, 0)).2 += 1,
+            }
+        }
+    }
+    warn(draft, &after);
+    sentinels::warn(draft, &after);
+    newcomers::warn(draft, &after);
+    regions::warn(draft, &after);
+    homes::check(draft, &after);
+    joined::plan(draft, &after);
+    clients::warn(draft, &after);
+    replaced_defaults(draft, &mut passed_on);
+    for ((of, place), (from, to, count)) in passed_on {
+        let row = TABLE[place];
+        let note = format!("{}{}", groups_change(count), keepers(&after, &of, row, &to));
+        let value = ValueChange::new(row.name, from, to);
+        draft
+            .plan
+            .changes
+            .push(FleetPlanLine::ChangeSetting { of, value, note });
+    }
+    for ((place, from, to), groups) in own {
+        let value = ValueChange::new(TABLE[place].name, from, to);
+        draft.plan.changes.push(FleetPlanLine::ChangeGroups { groups, value });
+    }
+    redis::describe(draft, &after);
+}
+
+/// The state with the change; `None` if it cannot be applied.
+fn applied(draft: &mut Draft<'_>) -> Option<State> {
+    let mut after = draft.state.clone();
+    let at = after.header().now;
+    let change = Box::new(draft.change.clone());
+    // What needs a higher level raises it.
+    for command in [Command::Raise { level: LEVEL }, Command::ApplyFleet { change }] {
+        if let Outcome::Rejected(rejection) = apply(&mut after, &Entry::new(command, at)).outcome {
+            if draft.plan.refused.is_empty() {
+                draft.refuse(RefusalCode::Invalid, &[], vec![rejection.to_string()]);
+            }
+            return None;
+        }
+    }
+    Some(after)
+}
+
+/// Names what is easily overlooked in a file that does not say it: it takes values back.
+fn warn(draft: &mut Draft<'_>, after: &State) {
+    let (mut managed, mut locked_out, mut by_tls) = (0, 0, 0);
+    outvoted(draft, after);
+    for (id, group) in after.groups_changed_since(draft.state) {
+        let (Some(before), Some(group)) = (draft.state.group(id), group) else {
+            continue;
+        };
+        let (old, new) = (&before.config, &group.config);
+        managed += u64::from((old.mode, new.mode) == (Mode::Observe, Mode::Manage));
+        locked_out += u64::from(!old.auth_pass.is_none() && new.auth_pass.is_none());
+        by_tls += u64::from(!old.tls && new.tls);
+    }
+    if by_tls > 0 {
+        let groups_use = count_that(by_tls, "group", ["uses", "use"]);
+        let line = format!("{groups_use} TLS then: an instance that does not speak it on this port counts as down.");
+        draft.plan.mind.push(line);
+    }
+    if managed > 0 {
+        let groups_leave = count_that(managed, "group", ["leaves", "leave"]);
+        let line = format!("{groups_leave} mode observe: the nodes send orders then. No other Sentinel may do that.");
+        draft.plan.mind.push(line);
+    }
+    if locked_out > 0 {
+        let groups_have = have(locked_out, "group");
+        let line = format!("{groups_have} no auth-pass then, as in an exported file: can the nodes still log in?");
+        draft.plan.mind.push(line);
+    }
+}
+
+/// Names groups that cannot fail over, also where the plan changes nothing: all would seem well.
+fn outvoted(draft: &mut Draft<'_>, after: &State) {
+    let electorate = after.electorate().count();
+    let asks_for_more = |group: &&Arc<Group>| group.config.quorum as usize > electorate && electorate > 0;
+    let mut groups = after.groups_by_name().filter(asks_for_more);
+    let Some(first) = groups.next() else { return };
+    let groups_ask = count_that(1 + groups.count() as u64, "group", ["asks", "ask"]);
+    let nodes = count(electorate as u64, "node");
+    let line = format!(
+        "{groups_ask} for more votes (quorum) than there are: {nodes}. No dead primary is replaced there, such as that of {}.",
+        first.name
+    );
+    draft.plan.mind.push(line);
+}
+
+fn differs(row: &Row, before: &Group, after: &Group) -> bool {
+    match row.is_secret {
+        // All secrets look the same.
+        true => settings::of_row(&before.config, row) != settings::of_row(&after.config, row),
+        false => {
+            let accepted = |group: &Group| text(row, &settings::accepted(&group.config));
+            text(row, &before.config) != text(row, &after.config) && accepted(before) != accepted(after)
+        }
+    }
+}
+
+/// Where a change comes from.
+fn cause(draft: &Draft<'_>, after: &State, before: &Group, group: &Group, row: &Row) -> Source {
+    let own = draft.change.settings.get(&group.name);
+    let is_changed = own.is_some_and(|own| own.settings.iter().any(|setting| settings::is_of(row, setting)));
+    let is_own = is_changed && [before, group].iter().any(|group| group.own.has(row.name));
+    match after.source(group, row) {
+        _ if is_own => Source::Own,
+        // A level that sets it no longer.
+        Source::BuiltIn => draft.state.source(before, row),
+        source => source,
+    }
+}
+
+/// A default that is replaced, or new, is shown even if no group inherits it: groups of tomorrow will.
+fn replaced_defaults(draft: &Draft<'_>, passed_on: &mut BTreeMap<(String, usize), (String, String, usize)>) {
+    let (Some(before), Some(file)) = (draft.state.defaults(), &draft.change.file) else {
+        return;
+    };
+    let (old, new) = (rows(&before.settings), rows(&file.defaults.settings));
+    let shown = |defaults: &OwnSettings, row: &Row| {
+        let mut all = defaults.settings.iter();
+        if row.name == settings::QUORUM.name && !all.any(|setting| settings::is_of(row, setting)) {
+            // That of a majority, which depends on the number of nodes.
+            return String::new();
+        }
+        let levels = std::iter::once(defaults.settings.as_slice());
+        text(row, &settings::inherited(&GroupConfig::default(), levels))
+    };
+    for (place, row) in TABLE.iter().enumerate() {
+        if old.get(row.name) != new.get(row.name) {
+            let values = (shown(before, row), shown(&file.defaults, row), 0);
+            passed_on.entry((Source::Defaults.to_string(), place)).or_insert(values);
+        }
+    }
+}
+
+fn groups_change(count: usize) -> String {
+    match count {
+        0 => "no group changes".to_owned(),
+        1 => "1 group changes".to_owned(),
+        several => format!("{several} groups change"),
+    }
+}
+
+/// Groups that have another value of their own.
+fn keepers(after: &State, of: &str, row: &Row, to: &str) -> String {
+    let is_in = |group: &Group| {
+        let mut pools = after.pools_of(&group.name).iter();
+        of == Source::Defaults.to_string() || pools.any(|pool| Source::Pool(pool.clone()).to_string() == of)
+    };
+    let keeps = |group: &&Arc<Group>| group.own.has(row.name) && text(row, &group.config) != to && is_in(group);
+    let keepers: Vec<_> = after.groups_by_name().filter(keeps).collect();
+    let Some(first) = keepers.first() else {
+        return String::new();
+    };
+    let value = text(row, &first.config);
+    let is_one = keepers.iter().all(|group| text(row, &group.config) == value);
+    let value = if is_one { value } else { "their own".to_owned() };
+    let names = few(keepers.iter().map(|group| group.name.to_string()));
+    let verb = if keepers.len() == 1 { "keeps" } else { "keep" };
+    format!("; {} {verb} {value} (set in {names})", keepers.len())
+}
+
+/// The first names, and how many there are besides.
+pub(super) fn few(mut names: impl Iterator<Item = String>) -> String {
+    let mut shown: Vec<String> = names.by_ref().take(NAMED_MAX).collect();
+    let rest = names.count();
+    if rest > 0 {
+        shown.push(format!("{rest} more"));
+    }
+    shown.join(", ")
+}

@@ -1,0 +1,249 @@
+//! The groups of the file: new ones are formed, others must be as the file has them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::settings::{self, Kind, Row};
+use cfgserver_model::text::closest;
+use cfgserver_model::{Address, Group, GroupConfig, GroupName, Mode, Quarantine, QuarantineKind, RedisCluster};
+use cfgserver_state::{AppliedGroup, NewGroup, State};
+
+use super::plan::{Draft, FleetPlanLine};
+use super::settings::{FileSettings, own_of, plan_group};
+use super::{FleetGroup, FleetRequest, Formed, RefusalCode, form, instances, sentinels, splits, wanted_splits};
+
+/// The groups that have yet to be made, with the configuration to reach their instances with: INFO of these decides which one
+/// is the primary.
+pub fn groups_to_make<'a>(state: &State, request: &'a FleetRequest) -> Vec<(&'a FleetGroup, GroupConfig)> {
+    if request.is_about_settings() {
+        return Vec::new();
+    }
+    let splits = wanted_splits(state, request);
+    let is_new = |(name, wanted): &(&GroupName, &FleetGroup)| {
+        let known = state.group_named(name.as_str());
+        let is_part = splits.contains_key(*name) || state.group_before_split(name.as_str()).is_some();
+        !is_part && known.is_none_or(|known| lacks_instances(known, wanted)) && request.covers_group(name)
+    };
+    let groups = request.fleet.groups.iter().filter(is_new);
+    let file = FileSettings::new(state, request);
+    groups
+        .map(|(name, group)| (group, file.config(name, &group.own)))
+        .collect()
+}
+
+/// Whether the group is from a backup that is older than its last move: its primary was not found, and the file has others.
+fn lacks_instances(group: &Group, wanted: &FleetGroup) -> bool {
+    group.unproven && wanted.instances.iter().any(|address| !group.has_address(*address))
+}
+
+pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+    let request = draft.request;
+    let mut owners: BTreeMap<Address, &GroupName> = BTreeMap::new();
+    let groups = request.fleet.groups.iter();
+    for (name, wanted) in groups.filter(|(name, _)| request.covers_group(name)) {
+        let mut rows = wanted.own.settings.iter().map(settings::row);
+        if let Some(row) = rows.find(|row| !may_be_in_file(row)) {
+            let line = format!("{} cannot be in the file: SENTINEL SET {name}", row.name);
+            draft.refuse(RefusalCode::Invalid, &[&"groups", name], vec![line]);
+            continue;
+        }
+        let unresolved = wanted
+            .places()
+            .into_iter()
+            .filter(|place| place.address.is_unresolved());
+        let lines: Vec<String> = unresolved.map(|place| draft.state.why_unresolved(&place)).collect();
+        if !lines.is_empty() && !request.is_about_settings() {
+            draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
+            continue;
+        }
+        let twice = wanted
+            .instances
+            .iter()
+            .find_map(|address| Some((*address, owners.insert(*address, name)?)));
+        if let Some((address, other)) = twice {
+            let line = format!("{address} is in {other} and in {name}: an instance has one group");
+            draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], vec![line]);
+            continue;
+        }
+        match draft.state.group_named(name.as_str()).cloned() {
+            Some(group) if lacks_instances(&group, wanted) && !request.is_about_settings() => {
+                new(draft, file, name, wanted);
+            }
+            Some(group) => existing(draft, file, &group, wanted),
+            None if request.is_about_settings() || draft.splits.contains_key(name) => {}
+            None if draft.state.group_before_split(name.as_str()).is_some() => splits::unfinished(draft, name, wanted),
+            None => new(draft, file, name, wanted),
+        }
+    }
+}
+
+/// Whether the fleet file may have a setting. Programs are run on the nodes, which decide about that; and an automatic
+/// failover is switched off for a while only.
+pub fn may_be_in_file(row: &Row) -> bool {
+    !matches!(row.kind, Kind::Program { .. } | Kind::Automatic)
+}
+
+fn new(draft: &mut Draft<'_>, file: &FileSettings<'_>, name: &GroupName, wanted: &FleetGroup) {
+    if wanted.instances.is_empty() {
+        let mut lines = vec![format!("the cluster has no group {name}: add its instances")];
+        let known = draft.state.groups_by_name().map(|group| group.name.as_str());
+        if let Some(meant) = closest(name.as_str(), known) {
+            lines[0] = format!("the cluster has no group {name}; did you mean {meant}? A new group needs instances");
+        }
+        return draft.refuse(RefusalCode::UnknownGroup, &[&"groups", name], lines);
+    }
+    let taken = wanted.instances.iter().filter_map(|address| {
+        let other = draft.state.group_at(*address).filter(|other| other.name != *name)?;
+        Some(format!(
+            "{address} belongs to group {0}: write group = \"{0}\" instead of its instances",
+            other.name
+        ))
+    });
+    let taken: Vec<String> = taken.collect();
+    let lacks_password = |address| matches!(draft.around.seen.get(address), Some(Err(error)) if error.lacks_password);
+    let asks_for_password = taken.is_empty() && wanted.instances.iter().any(lacks_password);
+    let formed = if taken.is_empty() {
+        form(&wanted.instances, draft.around.seen)
+    } else {
+        Err(taken)
+    };
+    let formed = formed.and_then(|formed| match strangers(draft, &formed) {
+        faults if faults.is_empty() => Ok(formed),
+        faults => Err(faults),
+    });
+    let formed = match formed {
+        Ok(formed) => formed,
+        Err(faults) => {
+            let mut lines = vec![format!("group {name} cannot be made:")];
+            lines.extend(faults.into_iter().map(|fault| format!("  {fault}")));
+            if asks_for_password {
+                lines.push(
+                    "The password of the instances: auth-pass = { file = \"FILE\" } in the fleet file".to_owned(),
+                );
+            }
+            return draft.refuse(RefusalCode::CannotJoin, &[&"groups", name], lines);
+        }
+    };
+    let mut own = own_of(draft, file, name, &wanted.own);
+    let known = draft.state.group_named(name.as_str());
+    let observed = known.is_none() && sentinels::begins_observed(draft, file, name, &own);
+    if observed || known.is_none() && !wanted.hosts.is_empty() {
+        let applied = AppliedGroup {
+            instances: wanted.instances.clone(),
+            hosts: wanted.hosts.iter().cloned().collect(),
+            own: own.clone(),
+            observed,
+        };
+        draft.change.applied.insert(name.clone(), applied);
+    }
+    if observed {
+        draft.plan.observed.push(name.clone());
+        own = sentinels::observing(&own);
+    }
+    let config = file.config(name, &own);
+    let others = formed.instances.iter().map(|(address, _)| *address);
+    draft.plan.changes.push(FleetPlanLine::AddGroup {
+        group: name.clone(),
+        primary: formed.primary,
+        replicas: others.filter(|address| *address != formed.primary).collect(),
+        mode: known.map_or(config.mode, |known| known.config.mode),
+    });
+    draft.change.groups.insert(
+        name.clone(),
+        NewGroup {
+            primary: formed.primary,
+            instances: formed.instances,
+            quorum: file.quorum(draft.state, name, &own),
+            own,
+        },
+    );
+}
+
+/// What speaks against instances where clients could not log in after the next switch, or everybody could.
+fn strangers(draft: &Draft<'_>, formed: &Formed) -> Vec<String> {
+    let access = |address: &Address| {
+        draft
+            .around
+            .newcomers
+            .get(address)?
+            .as_ref()
+            .ok()
+            .map(|found| &found.access)
+    };
+    let primary = formed.primary;
+    let Some(wanted) = access(&primary) else {
+        return Vec::new();
+    };
+    let fault = |(address, process): &(Address, Option<_>)| {
+        let its = access(address)?;
+        if let Some(why) = its.differs_from(wanted, primary) {
+            return Some(format!("{address} cannot join: {why}"));
+        }
+        // Replicas that are there already have their own ways to log in.
+        let is_same = process.is_none() || its.has_password_of(wanted);
+        (!is_same).then(|| {
+            format!("{address} has another password than {primary}: give both the same requirepass and masterauth")
+        })
+    };
+    formed.instances.iter().filter_map(fault).collect()
+}
+
+fn existing(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, wanted: &FleetGroup) {
+    let last = draft.state.applied(group.id).cloned();
+    let mut applied = last.as_deref().cloned().unwrap_or_default();
+    if !wanted.instances.is_empty() && !draft.request.is_about_settings() {
+        instances::plan(draft, group, &wanted.instances, last.as_deref());
+        applied.instances.clone_from(&wanted.instances);
+        applied.hosts = wanted.hosts.iter().cloned().collect();
+    }
+    // A group of an earlier version may have one. A nightly apply must not begin to fail for that.
+    let members = group.members.iter();
+    let is_node = |why: &Quarantine| why.kind == QuarantineKind::ClusterNode;
+    let mut nodes = members.filter(|(_, member)| member.quarantine.as_ref().is_some_and(is_node));
+    if let Some((address, _)) = nodes.next() {
+        draft.plan.mind.push(format!(
+            "group {} gets no orders: {address} {}.",
+            group.name,
+            RedisCluster::NO_GROUP
+        ));
+    }
+    plan_settings(draft, file, group, wanted, &mut applied);
+    if last.as_deref() != Some(&applied) {
+        draft.change.applied.insert(group.name.clone(), applied);
+    }
+    instances::unfinished(draft, group, &wanted.instances);
+}
+
+/// Plans the own settings of a group, and notes what the file sets. A mode that the group has because of Sentinels counts as that of
+/// the last file: a file that has one changes it, and one without leaves it alone.
+fn plan_settings(
+    draft: &mut Draft<'_>,
+    file: &FileSettings<'_>,
+    group: &Arc<Group>,
+    wanted: &FleetGroup,
+    applied: &mut AppliedGroup,
+) {
+    let mut last = draft.state.applied(group.id).map(|last| last.as_ref().clone());
+    applied.observed = sentinels::stays_observed(draft, file, group, &wanted.own, last.as_ref());
+    if let Some(last) = &mut last
+        && last.observed
+        && group.config.mode == Mode::Observe
+    {
+        last.own = sentinels::observing(&last.own);
+    }
+    if !applied.observed {
+        applied.own = plan_group(draft, file, group, &wanted.own, last.as_ref());
+        return;
+    }
+    draft.plan.observed.push(group.name.clone());
+    applied.own = plan_group(draft, file, group, &sentinels::observing(&wanted.own), last.as_ref());
+    applied
+        .own
+        .settings
+        .retain(|setting| !settings::is_of(&settings::MODE, setting));
+}
+
+pub(super) fn texts<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> String {
+    let texts: Vec<String> = addresses.into_iter().map(ToString::to_string).collect();
+    texts.join(", ")
+}

@@ -1,0 +1,73 @@
+//! The home regions of pools: each is a region, and a group has one at most.
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::pools::Pool;
+use cfgserver_model::text::count_that;
+use cfgserver_state::{Regions, State};
+
+use super::RefusalCode;
+use super::plan::Draft;
+
+/// Refuses homes that cannot be, and names the groups that a new one concerns. `after` is the state with everything applied.
+pub(super) fn check(draft: &mut Draft<'_>, after: &State) {
+    for pool in after.pools().filter(|pool| !pool.config.home.is_empty()) {
+        let (name, home) = (&pool.name, &pool.config.home);
+        let regions = match Regions::with(after, home) {
+            Ok(regions) => regions,
+            Err(why) => {
+                draft.refuse(
+                    RefusalCode::Invalid,
+                    &[&"pools", name],
+                    vec![format!("home of pool {name}: {why}")],
+                );
+                continue;
+            }
+        };
+        if let Some(line) = other_home(after, pool) {
+            draft.refuse(RefusalCode::Invalid, &[&"pools", name], vec![line]);
+        }
+        let before = draft.state.pool(name.as_str());
+        if before.is_none_or(|before| before.config.home != *home) {
+            draft.plan.mind.extend(away(after, regions, pool));
+        }
+    }
+}
+
+/// The first group of a pool that another pool wants elsewhere.
+fn other_home(state: &State, pool: &Pool) -> Option<String> {
+    let (name, home) = (&pool.name, &pool.config.home);
+    pool.config.servers.iter().find_map(|server| {
+        let other = state.homes_of(&server.group).find(|other| other != home)?;
+        let group = &server.group;
+        Some(format!(
+            "pool {name} is at home in {home}, and another pool with its group {group} in {other}"
+        ))
+    })
+}
+
+/// Lines about the groups of a pool whose primaries are not at home.
+fn away(state: &State, regions: Regions<'_>, pool: &Pool) -> Vec<String> {
+    let (name, home) = (&pool.name, pool.config.home.as_str());
+    let names = BTreeSet::from_iter(pool.config.servers.iter().map(|server| server.group.as_str()));
+    let groups = names.into_iter().filter_map(|group| state.group_named(group));
+    let (may_return, cannot): (Vec<_>, Vec<_>) = groups
+        .filter(|group| regions.of_ip(group.primary.ip) != home)
+        .partition(|group| group.members.keys().any(|member| regions.of_ip(member.ip) == home));
+    let mut lines = Vec::new();
+    if !may_return.is_empty() {
+        let groups_have = count_that(
+            may_return.len() as u64,
+            "group",
+            ["has its primary", "have their primaries"],
+        );
+        lines.push(format!(
+            "Pool {name}: {groups_have} outside {home}. This moves none: cfgserver region home --pool {name}"
+        ));
+    }
+    if !cannot.is_empty() {
+        let groups_have = count_that(cannot.len() as u64, "group", ["has", "have"]);
+        lines.push(format!("Pool {name}: {groups_have} no instance in {home}, its home."));
+    }
+    lines
+}

@@ -1,0 +1,461 @@
+//! `[joined.NAME]`: two pools whose servers of the same name have the same keys, each pool in a region of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_failover::detection::{databases, parse_info};
+use cfgserver_model::pools::{Joined, Pool, PoolConfig, PoolName, PoolServer};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::text::{count, data_size};
+use cfgserver_model::{Address, Facts, Group, GroupName, InstanceLogin};
+use cfgserver_relay::has_expired_events;
+use cfgserver_state::keepers::EXAMPLES_MAX;
+use cfgserver_state::{AppliedJoined, Regions, State};
+
+use super::effects::few;
+use super::plan::{Draft, FleetPlanLine};
+use super::settings::FileSettings;
+use super::{FleetRequest, RefusalCode};
+
+/// With a smaller backlog, a keeper that restarts has a gap in its history after a few seconds of writes.
+const BACKLOG_BYTES_MIN: u64 = 16 << 20;
+
+/// Shown in every plan that covers joined pools, so that it also reaches operators who have joined them already.
+const PREVIEW: &str = "Joined pools are a preview and can lose acknowledged writes. Do not use them for caches, rate \
+                       limits or presence: see docs/joined-pools.md.";
+
+/// An instance of a pool that is to be joined.
+#[derive(Clone, Debug)]
+pub struct JoinedInstance {
+    facts: Facts,
+    info: String,
+    /// What its user may not do.
+    denied: Option<String>,
+}
+
+impl JoinedInstance {
+    /// Reads the replies to `INFO` and to the script that checks permissions.
+    pub fn read(replies: &[Reply]) -> Result<Self, String> {
+        let [Reply::Bulk(info), permissions] = replies else {
+            return Err("it does not reply to INFO".to_owned());
+        };
+        let denied = match permissions {
+            Reply::Error(why) => Some(format!("scripts ({why})")),
+            other => other.as_text().filter(|missing| !missing.is_empty()).map(str::to_owned),
+        };
+        let facts = parse_info(info).map_err(|error| error.to_string())?;
+        Ok(Self {
+            facts,
+            info: String::from_utf8_lossy(info).into_owned(),
+            denied,
+        })
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        self.info
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+    }
+}
+
+fn is_covered(request: &FleetRequest, pools: &[PoolName; 2]) -> bool {
+    !request.is_about_settings() && pools.iter().all(|pool| request.covers_pool(pool))
+}
+
+fn is_new(state: &State, name: &PoolName, pools: &[PoolName; 2]) -> bool {
+    let known = state.joins().pools.get(name);
+    known.is_none_or(|known| pools.iter().any(|pool| known.side_of(pool).is_none()))
+}
+
+/// The configuration that a pool has once the file is applied.
+fn config<'a>(state: &'a State, request: &'a FleetRequest, pool: &PoolName) -> Option<&'a PoolConfig> {
+    request
+        .fleet
+        .pools
+        .get(pool)
+        .or_else(|| Some(&state.pool(pool.as_str())?.config))
+}
+
+/// The instances that a group has, or that the file gives it.
+fn instances(state: &State, request: &FleetRequest, group: &GroupName) -> BTreeSet<Address> {
+    let listed = request
+        .fleet
+        .groups
+        .get(group)
+        .into_iter()
+        .flat_map(|group| &group.instances);
+    let members = state
+        .group_named(group.as_str())
+        .into_iter()
+        .flat_map(|group| group.members.keys());
+    listed.chain(members).copied().collect()
+}
+
+fn groups_of(config: &PoolConfig) -> BTreeSet<&GroupName> {
+    config.servers.iter().map(|server| &server.group).collect()
+}
+
+/// The instances of the pools that the file joins anew.
+pub fn instances_to_be_joined(state: &State, request: &FleetRequest) -> Vec<InstanceLogin> {
+    let sections = request.fleet.joined.iter();
+    let new = sections.filter(|(name, pools)| is_covered(request, pools) && is_new(state, name, pools));
+    let configs = Vec::from_iter(
+        new.flat_map(|(_, pools)| pools)
+            .filter_map(|pool| config(state, request, pool)),
+    );
+    if configs.is_empty() {
+        return Vec::new();
+    }
+    let (file, mut logins) = (FileSettings::new(state, request), Vec::new());
+    for name in configs.into_iter().flat_map(groups_of) {
+        let in_file = || {
+            request
+                .fleet
+                .groups
+                .get(name)
+                .map(|group| file.config(name, &group.own))
+        };
+        let known = state.group_named(name.as_str()).map(|group| group.config.clone());
+        let config = known.or_else(in_file).unwrap_or_default();
+        logins.extend(
+            instances(state, request, name)
+                .into_iter()
+                .map(|address| InstanceLogin::new(address, &config)),
+        );
+    }
+    logins
+}
+
+fn refuse(draft: &mut Draft<'_>, name: &PoolName, why: impl std::fmt::Display) {
+    draft.refuse(
+        RefusalCode::CannotJoin,
+        &[&"joined", name],
+        vec![format!("joined {name}: {why}")],
+    );
+}
+
+/// Adds the sections of the file to the change. `after` is the state with the rest of it: only that has the regions of new groups.
+pub(super) fn plan(draft: &mut Draft<'_>, after: &State) {
+    let (state, request) = (draft.state, draft.request);
+    let mut all = BTreeMap::from_iter(after.joins().pools.iter().map(|(name, joined)| (name, &joined.pools)));
+    all.extend(
+        request
+            .fleet
+            .joined
+            .iter()
+            .filter(|(_, pools)| is_covered(request, pools)),
+    );
+    if all.values().any(|pools| is_covered(request, pools)) {
+        draft.plan.mind.push(PREVIEW.to_owned());
+    }
+    for pool in &request.fill {
+        if !all.values().any(|pools| pools.contains(pool)) {
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[],
+                vec![format!("--fill {pool}: no [joined] section has this pool")],
+            );
+        }
+    }
+    let mut owners = BTreeMap::new();
+    for (name, pools) in all {
+        let sides = match sides(after, name, pools, &mut owners) {
+            Ok(sides) => sides,
+            Err(reasons) => {
+                reasons.into_iter().for_each(|why| refuse(draft, name, why));
+                continue;
+            }
+        };
+        let regions = sides.map(|(_, region)| region.to_owned());
+        let known = state.joins().pools.get(name);
+        if known.is_some_and(|known| known.pools == *pools && known.regions == regions) {
+            continue;
+        }
+        let fill = is_new(state, name, pools)
+            .then(|| check_new(draft, after, name, sides))
+            .flatten();
+        let line = FleetPlanLine::JoinPools {
+            name: name.clone(),
+            pools: pools.clone(),
+            regions: regions.clone(),
+            fill: fill.map(|side| pools[side].clone()),
+        };
+        draft.plan.changes.push(line);
+        let (on, sides) = (
+            known.map_or(0, |known| known.changed),
+            Some([0, 1].map(|side| (pools[side].clone(), regions[side].clone()))),
+        );
+        draft
+            .change
+            .joined
+            .insert(name.clone(), AppliedJoined { on, sides, fill });
+    }
+}
+
+pub(super) fn remove(draft: &mut Draft<'_>, name: &PoolName, joined: &Joined) {
+    let ended = AppliedJoined {
+        on: joined.changed,
+        sides: None,
+        fill: None,
+    };
+    draft.change.joined.insert(name.clone(), ended);
+    draft
+        .plan
+        .changes
+        .push(FleetPlanLine::SeparatePools { name: name.clone() });
+    let [one, other] = &joined.pools;
+    draft.plan.mind.push(format!(
+        "Pools {one} and {other} keep their data, and get none of each other's writes any more."
+    ));
+}
+
+/// Both pools with their regions, or all that speaks against them. `owners` has the groups of other sections.
+fn sides<'a>(
+    state: &'a State,
+    name: &PoolName,
+    pools: &[PoolName; 2],
+    owners: &mut BTreeMap<&'a GroupName, PoolName>,
+) -> Result<[(&'a Pool, &'a str); 2], Vec<String>> {
+    let regions =
+        Regions::of(state).ok_or_else(|| vec!["the fleet has no regions: name them under [regions]".to_owned()])?;
+    let find = |pool: &PoolName| {
+        state
+            .pool(pool.as_str())
+            .ok_or_else(|| vec![format!("there is no pool {pool}")])
+    };
+    let (one, other) = (find(&pools[0])?, find(&pools[1])?);
+    let mut reasons = Vec::from_iter(ring_fault(one, other));
+    if state.pool(name.as_str()).is_some() {
+        reasons.push("a pool has this name, and proxies could not tell them apart".to_owned());
+    }
+    let mut found = [""; 2];
+    for (side, pool) in [one, other].into_iter().enumerate() {
+        if !pool.splits.is_empty() {
+            reasons.push(format!(
+                "pool {} cannot be split while it is joined: separate the pools, split both, and join them again",
+                pool.name
+            ));
+        }
+        let groups = groups_of(&pool.config)
+            .into_iter()
+            .filter_map(|group| state.group_named(group.as_str()));
+        let groups = Vec::from_iter(groups.map(|group| &**group));
+        let taken = groups
+            .iter()
+            .filter_map(|group| Some((&group.name, owners.insert(&group.name, name.clone())?)));
+        if let Some((group, owner)) = taken.last() {
+            reasons.push(format!(
+                "group {group} of pool {} is in joined {owner} already",
+                pool.name
+            ));
+        }
+        match region(state, regions, &groups) {
+            Ok(region) => found[side] = region,
+            Err(why) => reasons.push(format!(
+                "all instances of pool {} must stand in one region: {why}",
+                pool.name
+            )),
+        }
+        reasons.extend(groups.iter().find_map(|group| events_fault(state, group)));
+    }
+    if found[0] == found[1] && !found[0].is_empty() {
+        reasons.push(format!("both pools stand in {}", found[0]));
+    }
+    if reasons.is_empty() {
+        Ok([(one, found[0]), (other, found[1])])
+    } else {
+        Err(reasons)
+    }
+}
+
+/// Why a key would not be on servers of the same name, in groups with the same keys.
+fn ring_fault(one: &Pool, other: &Pool) -> Option<String> {
+    let [own, others] =
+        [one, other].map(|pool| BTreeMap::from_iter(pool.config.servers.iter().map(|server| (&server.name, server))));
+    let names = format!("pools {} and {}", one.name, other.name);
+    if one.config.rules != other.config.rules {
+        return Some(format!("{names} differ in hash, distribution or hash-tag"));
+    }
+    let alone = own
+        .keys()
+        .chain(others.keys())
+        .filter(|name| own.contains_key(*name) != others.contains_key(*name));
+    let alone = few(alone.map(ToString::to_string));
+    if !alone.is_empty() {
+        return Some(format!(
+            "{names} need servers of the same names, and only one has {alone}"
+        ));
+    }
+    let pairs = || own.values().zip(others.values());
+    if one.config.parts != other.config.parts || pairs().any(|(own, other)| own.weight != other.weight) {
+        return Some(format!("the servers of {names} differ in weights or parts"));
+    }
+    let groups = BTreeSet::from_iter(pairs().map(|(own, other)| (&own.group, &other.group)));
+    let are_paired = [one, other]
+        .iter()
+        .all(|pool| groups_of(&pool.config).len() == groups.len());
+    (!are_paired).then(|| format!("servers that share a group in one of {names} must do so in both"))
+}
+
+fn region<'a>(state: &State, regions: Regions<'a>, groups: &[&Group]) -> Result<&'a str, String> {
+    let joining = groups
+        .iter()
+        .filter_map(|group| state.membership(group.id))
+        .flat_map(|known| known.joining.keys());
+    let mut all = groups.iter().flat_map(|group| group.members.keys()).chain(joining);
+    let first = all.next().ok_or("it has none")?;
+    let region = regions.of_ip(first.ip);
+    match all.find(|other| regions.of_ip(other.ip) != region) {
+        _ if region.is_empty() => Err(format!("{first} is in no zone")),
+        Some(other) => Err(format!("{first} is in {region}, and {other} is not")),
+        None => Ok(region),
+    }
+}
+
+/// Keepers switch these events on, and a roll-out would switch them off again.
+fn events_fault(state: &State, group: &Group) -> Option<String> {
+    let (events, source) = state.wanted_redis(group).remove("notify-keyspace-events")?;
+    (!has_expired_events(events)).then(|| {
+        format!("notify-keyspace-events in {source} needs E and x: expiries are told from deletions by their events")
+    })
+}
+
+/// Checks the instances of pools that are joined anew. Returns the side that is filled.
+fn check_new(draft: &mut Draft<'_>, after: &State, name: &PoolName, sides: [(&Pool, &str); 2]) -> Option<usize> {
+    let (state, request, around) = (draft.state, draft.request, draft.around);
+    let (mut reasons, mut seen) = (Vec::new(), [Vec::new(), Vec::new()]);
+    for (side, (pool, region)) in sides.into_iter().enumerate() {
+        let is_there = |keeper: &Address| Regions::of(after).is_some_and(|regions| regions.of_ip(keeper.ip) == region);
+        if !around.keepers.iter().any(is_there) {
+            reasons.push(format!(
+                "no keeper runs in {region}: start one there (cfgserver keeper --help)"
+            ));
+        }
+        for address in groups_of(&pool.config)
+            .into_iter()
+            .flat_map(|group| instances(state, request, group))
+        {
+            match around.joined.get(&address) {
+                Some(Ok(instance)) => seen[side].push((address, instance)),
+                Some(Err(why)) => reasons.push(format!("{address} cannot be asked: {why}")),
+                None => reasons.push(format!("{address} was not asked")),
+            }
+        }
+    }
+    let all = || seen.iter().flatten();
+    let old = all().find(|(_, its)| !its.facts.release.has_functions());
+    reasons.extend(old.map(|(address, its)| {
+        format!(
+            "{address} runs {}, and joined pools need Redis 7.0 or later",
+            its.facts.release.label()
+        )
+    }));
+    let denied = all()
+        .filter(|_| old.is_none())
+        .find_map(|(address, its)| Some((address, its.denied.as_ref()?)));
+    reasons.extend(
+        denied.map(|(address, denied)| format!("the user at {address} may not run {denied}: it needs ~* &* +@all")),
+    );
+    reasons.extend(release_fault(draft, sides));
+    let has_keys = seen
+        .each_ref()
+        .map(|seen| seen.iter().any(|(_, its)| its.facts.keys > 0));
+    let named = sides.map(|(pool, _)| request.fill.contains(&pool.name));
+    let [one, other] = sides.map(|(pool, _)| &pool.name);
+    let fill = match (named, has_keys) {
+        ([true, true], _) => {
+            reasons.push("--fill names both pools".to_owned());
+            None
+        }
+        ([true, _], _) | ([_, false], [false, true]) => Some(0),
+        ([_, true], _) | (_, [_, false]) => Some(1),
+        _ => {
+            reasons.push(format!(
+                "both pools have keys. Name the one whose keys are replaced: --fill {other} or --fill {one}"
+            ));
+            None
+        }
+    };
+    reasons.truncate(EXAMPLES_MAX);
+    reasons.into_iter().for_each(|why| refuse(draft, name, why));
+    draft.plan.mind.extend(warnings(name, sides, &seen, fill));
+    fill
+}
+
+/// Copies of keys pass between the groups of each server, in both directions.
+fn release_fault(draft: &Draft<'_>, sides: [(&Pool, &str); 2]) -> Option<String> {
+    let releases = |server: &PoolServer| {
+        let all = instances(draft.state, draft.request, &server.group).into_iter();
+        Vec::from_iter(all.filter_map(|address| Some(&draft.around.joined.get(&address)?.as_ref().ok()?.facts.release)))
+    };
+    let twins = BTreeMap::from_iter(sides[1].0.config.servers.iter().map(|server| (&server.name, server)));
+    sides[0].0.config.servers.iter().find_map(|server| {
+        let (own, others) = (releases(server), releases(twins.get(&server.name)?));
+        let mut across = own.iter().flat_map(|one| others.iter().map(move |other| (one, other)));
+        let (one, other) = across.find(|(one, other)| !one.can_load_data_of(other) || !other.can_load_data_of(one))?;
+        Some(format!(
+            "server {}: {} and {} cannot both load each other's data: upgrade first",
+            server.name,
+            one.label(),
+            other.label()
+        ))
+    })
+}
+
+fn warnings(
+    name: &PoolName,
+    sides: [(&Pool, &str); 2],
+    seen: &[Vec<(Address, &JoinedInstance)>; 2],
+    fill: Option<usize>,
+) -> Vec<String> {
+    let mut lines = vec![format!(
+        "Joined {name}: a lock can be held in both regions, and a queue can lose or repeat an element: cfgserver joined {} --check counts such commands.",
+        sides[fill.map_or(0, |fill| 1 - fill)].0.name
+    )];
+    let mut warn = |is: &dyn Fn(&JoinedInstance) -> bool, text: &str| {
+        let which = few(seen
+            .iter()
+            .flatten()
+            .filter(|(_, its)| is(its))
+            .map(|(address, _)| address.to_string()));
+        lines.extend((!which.is_empty()).then(|| format!("{which}: {text}")));
+    };
+    let evicts =
+        |its: &JoinedInstance| its.facts.memory.limit > 0 && its.field("maxmemory_policy") != Some("noeviction");
+    warn(
+        &evicts,
+        "maxmemory-policy is not noeviction. A key that one region evicts is deleted in both.",
+    );
+    let has_others = |its: &JoinedInstance| databases(&its.info).into_keys().any(|database| database != 0);
+    warn(&has_others, "keys in other databases than 0 are not passed on.");
+    let backlog = |its: &JoinedInstance| its.field("repl_backlog_size").and_then(|size| size.parse::<u64>().ok());
+    let is_short = |its: &JoinedInstance| backlog(its).is_some_and(|bytes| bytes < BACKLOG_BYTES_MIN);
+    warn(
+        &is_short,
+        "repl-backlog-size should hold the writes during a restart of the keepers; else all keys are copied again.",
+    );
+    if let Some(fill) = fill {
+        let most =
+            |side: usize, of: fn(&Facts) -> u64| seen[side].iter().map(|(_, its)| of(&its.facts)).max().unwrap_or(0);
+        let (pool, needed) = (&sides[fill].0.name, most(1 - fill, |facts| facts.memory.used));
+        let limits = seen[fill]
+            .iter()
+            .map(|(_, its)| its.facts.memory.limit)
+            .filter(|limit| *limit > 0);
+        let short = limits.min().filter(|limit| *limit < needed).map(data_size);
+        lines.extend(short.map(|limit| {
+            format!(
+                "Each region holds all data, up to {} in a group; an instance of {pool} may use {limit}.",
+                data_size(needed)
+            )
+        }));
+        let keys = most(fill, |facts| facts.keys);
+        lines.extend((keys > 0).then(|| {
+            format!(
+                "The keys of {pool} are replaced, up to {} in a group. A keeper saves those that differ.",
+                count(keys, "key")
+            )
+        }));
+    }
+    lines.push("Keepers add E and x to notify-keyspace-events of the primaries.".to_owned());
+    lines
+}

@@ -1,0 +1,289 @@
+//! What the files of a fleet have to say: the fleet as it is, except for edits of the files that are not applied yet.
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::settings::{self, TABLE};
+use cfgserver_model::{GroupConfig, GroupName, OwnSettings, Place, Setting};
+use cfgserver_state::State;
+use serde::{Deserialize, Serialize};
+
+use super::present::without_secrets;
+use super::settings::{rows, text, with};
+use super::{Fleet, FleetGroup, may_be_in_file, present};
+
+/// The fleet as it is, and as the last `apply` wanted it: so an edit of the file can be told from a change of the fleet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KnownFleet {
+    /// As it is.
+    pub present: Fleet,
+    /// As the last `apply` wanted it; `None` if there was none.
+    pub applied: Option<Fleet>,
+    pub digests: Vec<String>,
+}
+
+impl KnownFleet {
+    /// What a node knows. Passwords are left out.
+    pub fn of(state: &State) -> Self {
+        let present = present(state);
+        let file = state.header().fleet.as_deref();
+        let groups = state.groups().filter_map(|group| {
+            let applied = state.applied(group.id)?;
+            let own = without_secrets(applied.own.clone());
+            let instances = applied.instances.clone();
+            let hosts = applied.hosts.clone().into_iter().collect();
+            Some((group.name.clone(), FleetGroup { instances, hosts, own }))
+        });
+        // Only `apply` changes pools and what groups inherit.
+        let applied = file.map(|_| Fleet {
+            groups: groups.collect(),
+            ..present.clone()
+        });
+        Self {
+            present,
+            applied,
+            digests: file.map(|file| file.digests.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// The last `apply`, if the file was edited since: what is as it was then, and differs from the file, is an edit.
+    fn edited_since(&self, file: &Fleet) -> Option<&Fleet> {
+        let is_known = self.digests.contains(&file.digest());
+        self.applied.as_ref().filter(|_| !is_known)
+    }
+
+    /// What the file has to say.
+    pub fn wanted(&self, file: &Fleet) -> Fleet {
+        self.merge(file, self.edited_since(file))
+    }
+
+    /// Whether the file has edits that are not applied yet.
+    pub fn has_edits(&self, file: &Fleet) -> bool {
+        self.edited_since(file).is_some() && self.wanted(file) != self.merge(file, None)
+    }
+
+    fn merge(&self, file: &Fleet, applied: Option<&Fleet>) -> Fleet {
+        let present = &self.present;
+        let mut wanted = match applied {
+            Some(_) => file.clone(),
+            None => Fleet {
+                cluster: file.cluster.clone(),
+                zones: match self.applied {
+                    Some(_) => present.zones.clone(),
+                    // A cluster knows zones from files only.
+                    None => file.zones.clone(),
+                },
+                regions: match self.applied {
+                    Some(_) => present.regions.clone(),
+                    None => file.regions.clone(),
+                },
+                defaults: with_secrets_of(&file.defaults, present.defaults.clone()),
+                pools: present.pools.clone(),
+                pool_settings: present.pool_settings.clone(),
+                groups: file.groups.clone(),
+                redis_clusters: present.redis_clusters.clone(),
+                joined: present.joined.clone(),
+            },
+        };
+        if applied.is_none() {
+            for (name, cluster) in &mut wanted.redis_clusters {
+                let in_file = file.redis_clusters.get(name).map(|own| own.settings.clone());
+                let present = std::mem::take(&mut cluster.settings).into();
+                cluster.settings = with_secrets_of(&in_file.unwrap_or_default().into(), present).settings;
+            }
+            for (name, own) in file
+                .pool_settings
+                .iter()
+                .filter(|(name, _)| present.pools.contains_key(*name))
+            {
+                let known = wanted.pool_settings.remove(name).unwrap_or_default();
+                let merged = with_secrets_of(own, known);
+                if !merged.is_empty() {
+                    wanted.pool_settings.insert(name.clone(), merged);
+                }
+            }
+        }
+        let names: BTreeSet<&GroupName> = file.groups.keys().chain(present.groups.keys()).collect();
+        for name in names {
+            let last = applied.and_then(|applied| applied.groups.get(name));
+            let group = match (file.groups.get(name), present.groups.get(name)) {
+                (Some(group), Some(known)) => Some(merge_group(&wanted, present, name, group, known, last)),
+                // An edit: a group that was added to the file, or taken out of it.
+                (Some(group), None) => applied.map(|_| group.clone()),
+                (None, Some(_)) if last.is_some() => None,
+                (None, known) => known.cloned(),
+            };
+            match group {
+                Some(group) => wanted.groups.insert(name.clone(), group),
+                None => wanted.groups.remove(name),
+            };
+        }
+        wanted
+    }
+}
+
+/// A group that is in the file and in the cluster. `wanted` has what it inherits by the file.
+fn merge_group(
+    wanted: &Fleet,
+    present: &Fleet,
+    name: &GroupName,
+    file: &FleetGroup,
+    known: &FleetGroup,
+    last: Option<&FleetGroup>,
+) -> FleetGroup {
+    let (in_file, now) = (file.places(), known.places());
+    let is_same =
+        |last: Vec<Place>| last.iter().all(|place| now.contains(place)) && now.iter().all(|place| last.contains(place));
+    let is_edit = last.map(FleetGroup::places).is_some_and(is_same);
+    let places = match in_file.is_empty() || is_edit {
+        true => in_file,
+        false => in_place(&in_file, &now),
+    };
+    let config = with(
+        &settings::inherited(&GroupConfig::default(), levels(present, name)),
+        &known.own.settings,
+    );
+    let inherited = settings::inherited(&config, levels(wanted, name));
+    let (in_file, now) = (rows(&file.own.settings), rows(&known.own.settings));
+    let last_rows = last.map(|last| rows(&last.own.settings));
+    let mut settings = Vec::new();
+    for row in TABLE.iter().copied() {
+        let (in_file, now) = (in_file.get(row.name), now.get(row.name));
+        let value = match in_file {
+            Some(settings) => text(row, &with(&config, settings)),
+            None => text(row, &inherited),
+        };
+        // Where the value comes from does not matter as long as it is the same.
+        let is_same = value == text(row, &config);
+        let is_edit = last_rows.as_ref().is_some_and(|last| last.get(row.name) == now);
+        let stays = is_same || is_edit || row.is_secret || !may_be_in_file(row);
+        let chosen = if stays { in_file } else { now };
+        settings.extend(chosen.into_iter().flatten().cloned());
+    }
+    let mut redis = known.own.redis.clone();
+    for option in file.own.redis.keys().chain(known.own.redis.keys()) {
+        let is_edit = last.is_some_and(|last| last.own.redis.get(option) == known.own.redis.get(option));
+        if is_edit {
+            match file.own.redis.get(option) {
+                Some(value) => redis.insert(option.clone(), value.clone()),
+                None => redis.remove(option),
+            };
+        }
+    }
+    FleetGroup::new(places, OwnSettings { settings, redis })
+}
+
+/// What a group inherits, the last level counting most.
+fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'a [Setting]> {
+    let serves = move |name: &&PoolName| {
+        let servers = fleet.pools.get(*name).map(|pool| pool.servers.as_slice());
+        servers.is_some_and(|servers| servers.iter().any(|server| server.group == *group))
+    };
+    let pools = fleet.pool_settings.keys().filter(serves);
+    let pools = pools.filter_map(move |name| fleet.pool_settings.get(name));
+    std::iter::once(&fleet.defaults)
+        .chain(pools)
+        .map(|own| own.settings.as_slice())
+}
+
+/// The present instances in the order of the file. New ones take the places of those that are gone.
+fn in_place(file: &[Place], present: &[Place]) -> Vec<Place> {
+    let mut new = present.iter().filter(|place| !file.contains(place)).cloned();
+    let mut placed: Vec<Place> = Vec::new();
+    for place in file {
+        match present.contains(place) {
+            true => placed.push(place.clone()),
+            false => placed.extend(new.next()),
+        }
+    }
+    placed.extend(new);
+    placed
+}
+
+/// The settings of the cluster, and the passwords of the file, which the cluster does not return.
+fn with_secrets_of(file: &OwnSettings, mut present: OwnSettings) -> OwnSettings {
+    let secrets = file.settings.iter().filter(|setting| settings::row(setting).is_secret);
+    present.settings.extend(secrets.cloned());
+    present
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::Address;
+    use cfgserver_model::testing::ADDRESSES;
+
+    use super::*;
+
+    const NAME: &str = "orders";
+
+    /// A fleet with one group.
+    fn fleet(instances: &[Address], settings: &[Setting]) -> Fleet {
+        let own = OwnSettings::from(settings.to_vec());
+        let places = instances.iter().copied().map(Place::from);
+        let mut fleet = Fleet::default();
+        let name = GroupName::new(NAME).unwrap();
+        fleet.groups.insert(name, FleetGroup::new(places, own));
+        fleet
+    }
+
+    fn known(present: &Fleet, applied: Option<&Fleet>) -> KnownFleet {
+        KnownFleet {
+            present: present.clone(),
+            applied: applied.cloned(),
+            digests: applied.iter().map(|fleet| fleet.digest()).collect(),
+        }
+    }
+
+    #[test]
+    fn the_file_gets_what_changed_in_the_cluster_and_keeps_its_own_edits() {
+        let [a, b, c] = [ADDRESSES[0], ADDRESSES[1], ADDRESSES[2]];
+        let applied = fleet(&[a, b], &[Setting::DownAfterMs(3_000), Setting::ParallelSyncs(1)]);
+        let present = fleet(&[b, c], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)]);
+        let known_fleet = known(&present, Some(&applied));
+        let taken = known_fleet.wanted(&applied);
+        assert_eq!(
+            taken,
+            fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(1)])
+        );
+        assert!(!known_fleet.has_edits(&applied));
+
+        let edited = fleet(&[a, b], &[Setting::DownAfterMs(3_000), Setting::ParallelSyncs(2)]);
+        let taken = known_fleet.wanted(&edited);
+        assert_eq!(
+            taken,
+            fleet(&[c, b], &[Setting::DownAfterMs(60_000), Setting::ParallelSyncs(2)])
+        );
+        assert!(known_fleet.has_edits(&edited));
+        assert_eq!(known_fleet.wanted(&taken), taken, "a second time changes nothing");
+    }
+
+    #[test]
+    fn without_an_apply_the_file_gets_all_that_is_there() {
+        let file = fleet(&[ADDRESSES[0]], &[Setting::DownAfterMs(3_000)]);
+        let present = fleet(&[ADDRESSES[0]], &[Setting::DownAfterMs(5_000)]);
+        assert_eq!(known(&present, None).wanted(&file), present);
+        assert_eq!(known(&Fleet::default(), None).wanted(&file), Fleet::default());
+        assert_eq!(known(&present, None).wanted(&Fleet::default()), present);
+    }
+
+    #[test]
+    fn groups_that_were_added_to_the_file_or_taken_out_of_it_are_edits() {
+        let applied = fleet(&[ADDRESSES[0]], &[]);
+        let known = known(&applied, Some(&applied));
+        let mut edited = Fleet::default();
+        let name = GroupName::new("new").unwrap();
+        edited.groups.insert(name, FleetGroup::default());
+        assert_eq!(known.wanted(&edited), edited);
+    }
+
+    #[test]
+    fn a_value_that_a_group_has_anyway_is_not_written() {
+        let mut file = fleet(&[ADDRESSES[0]], &[]);
+        file.defaults = OwnSettings::from(vec![Setting::DownAfterMs(5_000)]);
+        let mut present = fleet(&[ADDRESSES[0]], &[Setting::DownAfterMs(5_000)]);
+        present.defaults = file.defaults.clone();
+        assert_eq!(known(&present, None).wanted(&file), file);
+    }
+}

@@ -1,0 +1,45 @@
+//! Settings of new instances that stop their group later. The plan names them, unless the fleet file replaces them.
+
+use cfgserver_model::Address;
+use cfgserver_model::text::count;
+use cfgserver_state::State;
+
+use super::plan::Draft;
+
+const MIN_REPLICAS: &str = "min-replicas-to-write";
+const PRIORITY: &str = "replica-priority";
+
+/// Adds to the plan which new instances could not serve as primaries. `after` is the state with everything applied.
+pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+    let (mut refusing, mut never) = (Vec::new(), Vec::new());
+    for (name, new) in &draft.change.members {
+        let Some(group) = after.group_named(name.as_str()) else {
+            continue;
+        };
+        let stay = group.members.keys().filter(|address| !new.leaving.contains(address));
+        let replicas = (stay.count() + new.joining.len()).saturating_sub(1) as u64;
+        let wanted = after.wanted_redis(group);
+        for address in new.joining.keys() {
+            let Some(Ok(found)) = draft.around.newcomers.get(address) else {
+                continue;
+            };
+            if found.min_replicas > replicas && !wanted.contains_key(MIN_REPLICAS) {
+                refusing.push(*address);
+            }
+            if found.priority == Some(0) && !wanted.contains_key(PRIORITY) {
+                never.push(*address);
+            }
+        }
+    }
+    let mut mind = |addresses: &[Address], setting: &str, then: &str| {
+        let what = match addresses {
+            [] => return,
+            [one] => one.to_string(),
+            several => count(several.len() as u64, "new instance"),
+        };
+        draft.plan.mind.push(format!("{what}: {setting}, {then}"));
+    };
+    let asks = format!("{MIN_REPLICAS} asks for more replicas than there will be");
+    mind(&refusing, &asks, "so a new primary refuses all writes.");
+    mind(&never, &format!("{PRIORITY} is 0"), "so the primary never moves there.");
+}

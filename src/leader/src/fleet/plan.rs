@@ -1,0 +1,457 @@
+//! What an `apply` would do, what it refuses, and what it leaves alone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::net::IpAddr;
+
+use cfgserver_failover::detection::AskError;
+use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
+use cfgserver_model::{Address, Author, Facts, Group, GroupName, Mode, RedisClusterName, Revision, ValueChange};
+use cfgserver_state::proxies::ClientLists;
+use cfgserver_state::{AppliedFile, FleetChange, ObjectKind, State};
+use serde::{Deserialize, Serialize};
+
+use super::redis_clusters::{self, SeenSeeds};
+use super::settings::{FileSettings, plan_pools};
+use super::{
+    FleetRequest, GroupSample, InstanceFacts, JoinedInstance, RefusalCode, SeenSentinels, WantedSplit, cancelled,
+    effects, groups, outdated, pools, prune, regions, sentinels, splits, wanted_splits,
+};
+use crate::planned_work::{GroupData, Newcomers};
+
+/// Most bytes of one `apply` in the log. Ten thousand groups in a thousand pools have about a quarter; the nodes have to
+/// get it within the time that a leader may be silent.
+const ENTRY_BYTES_MAX: usize = 8 << 20;
+
+/// So many changes are shown with their authors: each is looked for in all of the history.
+const AUTHORS_MAX: usize = 100;
+
+/// What a plan needs to know besides the replicated state.
+pub struct Surroundings<'a> {
+    /// INFO of the instances of new groups, or why there is none.
+    pub seen: &'a BTreeMap<Address, Result<Facts, AskError>>,
+    /// How many keys a group has, if this node knows.
+    pub keys: &'a dyn Fn(&Group) -> Option<u64>,
+    /// The instances that are to join groups, and those of new groups, as far as they answer.
+    pub newcomers: &'a Newcomers,
+    /// What these must take over.
+    pub data: &'a dyn Fn(&Group) -> GroupData,
+    /// Some keys of the groups that are to be split.
+    pub samples: &'a BTreeMap<GroupName, Result<GroupSample, String>>,
+    /// The proxies without an agent that may use a pool.
+    pub old_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
+    /// The proxies of a pool that move keys by themselves.
+    pub ejecting_proxies: &'a dyn Fn(&PoolName) -> Vec<String>,
+    /// The proxies that keep a later ring of a pool than the backup has from which the cluster was restored, and not that of the file.
+    pub outrunning_proxies: &'a dyn Fn(&Pool, &PoolConfig) -> Vec<String>,
+    /// What the proxies of a pool can do with its list of clients.
+    pub client_lists: &'a dyn Fn(&PoolName) -> ClientLists,
+    /// Sentinels among the clients of the instances that were asked for them.
+    pub sentinels: &'a BTreeMap<Address, SeenSentinels>,
+    /// The seeds of Redis Clusters that are new or have changed.
+    pub seeds: &'a BTreeMap<RedisClusterName, SeenSeeds>,
+    /// The instances of pools that are to be joined, and the keepers that run.
+    pub joined: &'a BTreeMap<Address, Result<JoinedInstance, String>>,
+    pub keepers: &'a [Address],
+    /// What is known of an instance of a group that exists.
+    pub instance: &'a dyn Fn(&Group, Address) -> InstanceFacts,
+}
+
+/// The plan of an `apply`, for people and programs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct FleetPlan {
+    pub cluster: String,
+    /// The revision that the plan was made on; once it is applied, that of the change.
+    pub revision: Revision,
+    pub applied: bool,
+    /// How many groups the cluster has.
+    pub groups: usize,
+    pub changes: Vec<FleetPlanLine>,
+    /// The hosts of Sentinels that watch new groups, and groups that may leave mode `observe`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sentinels: BTreeMap<GroupName, BTreeSet<IpAddr>>,
+    /// Such groups whose instances do not show whether Sentinels watch them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unseen_sentinels: Vec<GroupName>,
+    /// Groups in mode `observe` that Sentinels watched when they were made. No file says so.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub observed: Vec<GroupName>,
+    /// What to mind before it is applied.
+    pub mind: Vec<String>,
+    /// Instances get other settings, one after the other.
+    pub rollout: bool,
+    /// Why nothing can be applied.
+    pub refused: Vec<FleetRefusal>,
+    /// Changed since the last `apply`, and left alone.
+    pub kept: Vec<Kept>,
+    /// Instances of cancelled splits that still hold a copy. To begin these splits again, `--discard-data` has to name them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub holding: Vec<Address>,
+    /// Applied before, and not reached yet.
+    pub unfinished: Vec<Unfinished>,
+    /// Pools and groups that were applied before and are in the file no longer. They stay without `--prune`.
+    pub unlisted: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "change", rename_all = "kebab-case", rename_all_fields = "kebab-case")]
+pub enum FleetPlanLine {
+    AddPool {
+        pool: PoolName,
+        servers: usize,
+        ring: String,
+    },
+    ChangePool {
+        pool: PoolName,
+        values: Vec<ValueChange>,
+        /// The share of keys that get another server, in percent; empty for none.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        keys: String,
+    },
+    RemovePool {
+        pool: PoolName,
+    },
+    AddGroup {
+        group: GroupName,
+        primary: Address,
+        replicas: Vec<Address>,
+        /// Whether the nodes manage it.
+        #[serde(default)]
+        mode: Mode,
+    },
+    /// Instances join and leave a group; its data moves with them.
+    ChangeInstances {
+        group: GroupName,
+        leaving: Vec<Address>,
+        joining: Vec<Address>,
+        /// Memory that the data takes; 0 if that is not known.
+        bytes: u64,
+        /// The primary leaves, too.
+        switches: bool,
+    },
+    /// A part of a group becomes one of its own, with its keys.
+    SplitGroup {
+        pool: PoolName,
+        /// The new group.
+        group: GroupName,
+        /// The group that has its keys now.
+        from: GroupName,
+        instances: Vec<Address>,
+        /// Memory that the data takes; 0 if that is not known.
+        bytes: u64,
+        /// The share of the pool's keys that go to new groups, in percent.
+        keys: String,
+    },
+    /// A group is removed. Its instances go on.
+    RemoveGroup {
+        group: GroupName,
+    },
+    /// A setting that groups inherit changes.
+    ChangeSetting {
+        /// `defaults`, or a pool.
+        of: String,
+        value: ValueChange,
+        /// How many groups change, and which ones keep a value of their own.
+        note: String,
+    },
+    /// A setting of groups changes.
+    ChangeGroups {
+        groups: Vec<GroupName>,
+        /// The setting, the same change in all.
+        value: ValueChange,
+    },
+    ChangeZones,
+    /// The regions differ.
+    ChangeRegions,
+    AddRedisCluster {
+        name: RedisClusterName,
+        shards: usize,
+        nodes: usize,
+        spares: usize,
+        mode: Mode,
+    },
+    ChangeRedisCluster {
+        name: RedisClusterName,
+        values: Vec<ValueChange>,
+    },
+    /// A Redis Cluster gets other shards or replicas, or its first ones.
+    ReshapeRedisCluster {
+        name: RedisClusterName,
+        shards_before: usize,
+        shards: usize,
+        /// What happens, and what it costs.
+        lines: Vec<String>,
+    },
+    /// A Redis Cluster is no longer watched. Its nodes go on.
+    RemoveRedisCluster {
+        name: RedisClusterName,
+    },
+    /// Two pools are joined, or in another order. The first one decides.
+    JoinPools {
+        name: PoolName,
+        pools: [PoolName; 2],
+        regions: [String; 2],
+        /// The pool that gets all keys of the other one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        fill: Option<PoolName>,
+    },
+    SeparatePools {
+        name: PoolName,
+    },
+}
+
+impl FleetPlanLine {
+    /// Whether it only changes a setting: that costs nothing.
+    pub fn is_setting(&self) -> bool {
+        matches!(self, Self::ChangeSetting { .. } | Self::ChangeGroups { .. })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FleetRefusal {
+    /// First word of the error reply.
+    pub code: RefusalCode,
+    /// Where it stands in the file, such as `pools`, `sigma`, `server001`; empty if it is about no place.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub place: Vec<String>,
+    /// The reason, and below it what to do.
+    pub lines: Vec<String>,
+    /// The option with which it is applied all the same, if the rest of the plan does not depend on that: then it is complete.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub option: String,
+}
+
+/// A value that was changed since the last `apply`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Kept {
+    /// Of which pool or group.
+    pub of: String,
+    /// The change since.
+    #[serde(flatten)]
+    pub value: ValueChange,
+    /// By whom, when and why, as far as the history knows.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub author: String,
+}
+
+/// An instance that is not as the last `apply` wants it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unfinished {
+    pub group: GroupName,
+    pub instance: Address,
+    /// It has yet to leave the group, not to join it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaves: bool,
+}
+
+impl FleetRefusal {
+    /// The error reply: one line.
+    pub fn as_reply(&self) -> String {
+        format!("{} {}", self.code, self.lines.join(" "))
+    }
+}
+
+/// A plan in the making, and the change that carries it out.
+pub(super) struct Draft<'a> {
+    pub(super) state: &'a State,
+    pub(super) request: &'a FleetRequest,
+    pub(super) around: &'a Surroundings<'a>,
+    pub(super) plan: FleetPlan,
+    pub(super) change: FleetChange,
+    /// Servers that get groups of their own.
+    pub(super) splits: BTreeMap<GroupName, WantedSplit>,
+}
+
+impl Draft<'_> {
+    pub(super) fn refuse(&mut self, code: RefusalCode, place: &[&dyn Display], lines: Vec<String>) {
+        self.plan.refused.push(FleetRefusal {
+            code,
+            place: place.iter().map(ToString::to_string).collect(),
+            lines,
+            option: String::new(),
+        });
+    }
+
+    /// Refuses a complete plan, unless an operator insists by an option.
+    pub(super) fn refuse_without(
+        &mut self,
+        option: &str,
+        code: RefusalCode,
+        place: &[&dyn Display],
+        lines: Vec<String>,
+    ) {
+        self.refuse(code, place, lines);
+        if let Some(refusal) = self.plan.refused.last_mut() {
+            option.clone_into(&mut refusal.option);
+        }
+    }
+
+    /// Leaves a value of a group alone that was changed since the last `apply`.
+    pub(super) fn keep(&mut self, group: &GroupName, value: ValueChange) {
+        let history = (self.plan.kept.len() < AUTHORS_MAX).then(|| self.state.history());
+        let latest = history.and_then(|history| history.latest(ObjectKind::Group, group.as_str(), &value.name));
+        let author = latest.map(|(_, record)| {
+            let by = record.by.as_deref().map(Author::short_name);
+            let (date, time) = record.at.date_and_time();
+            let when = format!("{date} {} UTC", time.get(..5).unwrap_or(&time));
+            let why = record.by.as_deref().map(|author| author.reason.as_ref());
+            let why = why.filter(|why| !why.is_empty()).map(|why| format!("{why:?}"));
+            by.into_iter().chain([when]).chain(why).collect::<Vec<_>>().join(", ")
+        });
+        self.plan.kept.push(Kept {
+            of: group.to_string(),
+            value,
+            author: author.unwrap_or_default(),
+        });
+    }
+
+    /// Whether a group exists once the plan is applied, or would if it could be made.
+    pub(super) fn will_have(&self, group: &GroupName) -> bool {
+        self.state.group_named(group.as_str()).is_some() || self.request.fleet.groups.contains_key(group)
+    }
+}
+
+/// Compares the file with the state. The change is only to be applied if nothing is refused.
+pub fn plan(state: &State, request: &FleetRequest, around: &Surroundings<'_>) -> (FleetPlan, FleetChange) {
+    let cluster = state.header().cluster.as_ref();
+    let mut draft = Draft {
+        state,
+        request,
+        around,
+        plan: FleetPlan {
+            cluster: cluster.map(ToString::to_string).unwrap_or_default(),
+            revision: state.revision(),
+            groups: state.group_count(),
+            ..FleetPlan::default()
+        },
+        change: FleetChange::default(),
+        splits: wanted_splits(state, request),
+    };
+    if is_for_another_cluster(&mut draft) {
+        return (draft.plan, FleetChange::default());
+    }
+    sentinels::note(&mut draft);
+    check_names(&mut draft);
+    let settings = FileSettings::new(state, request);
+    groups::plan(&mut draft, &settings);
+    let cancelled = cancelled::leave_alone(&mut draft);
+    splits::plan(&mut draft, &settings);
+    // Their servers stay with the groups that have their keys.
+    draft.splits.extend(cancelled);
+    if !request.is_about_settings() {
+        pools::plan(&mut draft);
+        redis_clusters::plan(&mut draft);
+        prune::plan(&mut draft);
+    }
+    plan_pools(&mut draft, &settings);
+    plan_file(&mut draft);
+    effects::describe(&mut draft);
+    outdated::check_age(&mut draft);
+    outdated::check_revision(&mut draft);
+    let bytes = rmp_serde::to_vec_named(&draft.change).map_or(usize::MAX, |bytes| bytes.len());
+    if bytes > ENTRY_BYTES_MAX {
+        let lines = vec![
+            format!("this changes {bytes} bytes at once, and the most is {ENTRY_BYTES_MAX}"),
+            "Apply it pool by pool: --only POOL".to_owned(),
+        ];
+        draft.refuse(RefusalCode::TooLarge, &[], lines);
+    }
+    (draft.plan, draft.change)
+}
+
+fn is_for_another_cluster(draft: &mut Draft<'_>) -> bool {
+    let Some(wanted) = &draft.request.fleet.cluster else {
+        return false;
+    };
+    let id = draft.plan.cluster.clone();
+    if !wanted.is_empty() && id.starts_with(wanted.as_str()) {
+        return false;
+    }
+    let line = format!("the file is for cluster {wanted}, and this is cluster {}", short(&id));
+    draft.refuse(RefusalCode::WrongCluster, &[&"cluster"], vec![line]);
+    true
+}
+
+/// The beginning of a cluster's id, which is enough to tell clusters apart.
+fn short(id: &str) -> &str {
+    id.get(..8).unwrap_or(id)
+}
+
+fn check_names(draft: &mut Draft<'_>) {
+    let (state, fleet) = (draft.state, &draft.request.fleet);
+    for name in draft.request.names() {
+        let has_pool = fleet.pools.keys().any(|pool| pool.as_str() == name);
+        let has_group = fleet.groups.keys().any(|group| group.as_str() == name);
+        let is_joined = fleet.joined.keys().any(|joined| joined.as_str() == name);
+        if !has_pool && !has_group && !is_joined && !fleet.redis_clusters.contains_key(name) {
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[],
+                vec![format!("--only {name}: the file has no pool and no group of this name")],
+            );
+        }
+    }
+    for pool in &draft.request.allow_key_moves {
+        if !fleet.pools.contains_key(pool) && state.pool(pool.as_str()).is_none() {
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[],
+                vec![format!("--allow-key-moves {pool}: there is no pool of this name")],
+            );
+        }
+    }
+    for address in &draft.request.discard_data {
+        let mut groups = fleet.groups.values();
+        if !groups.any(|group| group.instances.contains(address)) {
+            let line = format!("--discard-data {address}: the file has no instance at this address");
+            draft.refuse(RefusalCode::Invalid, &[], vec![line]);
+        }
+    }
+}
+
+/// Zones, and which files were applied. A part of a file counts for neither.
+fn plan_file(draft: &mut Draft<'_>) {
+    let last = draft.state.header().fleet.as_deref().cloned();
+    if draft.request.is_partial() {
+        // Only what it has begun: an operator may cancel that.
+        let last = last.filter(|_| !draft.change.splits.is_empty());
+        draft.change.file = last.map(|last| AppliedFile {
+            splits: cancelled::begun(draft, &last),
+            ..last
+        });
+        return;
+    }
+    let last = last.unwrap_or_default();
+    let defaults = draft.request.fleet.defaults.clone();
+    if draft.request.is_about_settings() {
+        if defaults != last.defaults {
+            draft.change.file = Some(AppliedFile { defaults, ..last });
+        }
+        return;
+    }
+    regions::check(draft);
+    let digest = draft.request.fleet.digest();
+    let mut file = AppliedFile {
+        zones: draft.request.fleet.zones.clone(),
+        regions: draft.request.fleet.regions.clone(),
+        defaults,
+        splits: cancelled::begun(draft, &last),
+        ..last.clone()
+    };
+    if file.zones != last.zones {
+        draft.plan.changes.push(FleetPlanLine::ChangeZones);
+    }
+    if file.regions != last.regions {
+        draft.plan.changes.push(FleetPlanLine::ChangeRegions);
+    }
+    file.digests.retain(|known| *known != digest);
+    file.digests.push(digest);
+    let excess = file.digests.len().saturating_sub(AppliedFile::DIGESTS_MAX);
+    file.digests.drain(..excess);
+    // An apply that only sets back what others changed is the last one, too.
+    if file != last || draft.change != FleetChange::default() {
+        file.files.clone_from(&draft.request.files);
+        draft.change.file = Some(file);
+    }
+}

@@ -1,0 +1,293 @@
+//! The pools of the file. A change that sends keys to another server is refused with the share of keys that it moves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::pools::{self, Pool, PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::ring::{self, Share};
+use cfgserver_model::text::closest;
+use cfgserver_model::{GroupName, ValueChange};
+use cfgserver_state::PoolChange;
+
+use super::plan::{Draft, FleetPlanLine};
+use super::{RefusalCode, splits};
+
+pub(super) fn plan(draft: &mut Draft<'_>) {
+    let request = draft.request;
+    for (name, wanted) in request.fleet.pools.iter().filter(|(name, _)| request.covers_pool(name)) {
+        if !is_possible(draft, name, wanted) {
+            continue;
+        }
+        match draft.state.pool(name.as_str()).cloned() {
+            Some(pool) => existing(draft, &pool, wanted),
+            None => {
+                let rules = &wanted.rules;
+                draft.plan.changes.push(FleetPlanLine::AddPool {
+                    pool: name.clone(),
+                    servers: wanted.servers.len(),
+                    ring: format!("{}, {}", rules.distribution.name(), rules.hash.name()),
+                });
+                put(draft, name, 0, wanted.clone());
+            }
+        }
+    }
+}
+
+fn put(draft: &mut Draft<'_>, name: &PoolName, on: u64, config: PoolConfig) {
+    let config = Some(Arc::new(config));
+    draft.change.pools.insert(name.clone(), PoolChange { on, config });
+}
+
+fn is_possible(draft: &mut Draft<'_>, name: &PoolName, wanted: &PoolConfig) -> bool {
+    if let Err(fault) = wanted.check() {
+        let line = format!("pool {name}: {fault}");
+        match fault.server() {
+            Some(server) => draft.refuse(RefusalCode::Invalid, &[&"pools", name, server], vec![line]),
+            None => draft.refuse(RefusalCode::Invalid, &[&"pools", name], vec![line]),
+        }
+        return false;
+    }
+    let missing = wanted.servers.iter().filter(|server| !draft.will_have(&server.group));
+    let missing: Vec<PoolServer> = missing.cloned().collect();
+    for server in &missing {
+        let known = draft.state.groups_by_name().map(|group| group.name.as_str());
+        let meant = closest(server.group.as_str(), known).map(|meant| format!("; did you mean {meant}?"));
+        let lines = vec![
+            format!(
+                "server {}: there is no group {}{}",
+                server.name,
+                server.group,
+                meant.unwrap_or_default()
+            ),
+            format!(
+                "A new group needs its instances: [groups.{}], instances = [...]",
+                server.group
+            ),
+        ];
+        draft.refuse(RefusalCode::UnknownGroup, &[&"pools", name, &server.name], lines);
+    }
+    missing.is_empty()
+}
+
+fn existing(draft: &mut Draft<'_>, pool: &Arc<Pool>, wanted: &PoolConfig) {
+    // Only apply changes pools, so nothing can have changed since the last one.
+    let (present, mut config) = (&pool.config, wanted.clone());
+    // Until a server has its own group, it has the one that has its keys.
+    splits::before_splits(draft, &mut config);
+    let outrunning = (draft.around.outrunning_proxies)(pool, wanted);
+    let parts_with_more = splits::add_servers(draft, pool, wanted);
+    if config == **present && outrunning.is_empty() && !parts_with_more {
+        return;
+    }
+    let allowed = draft.request.allow_key_moves.contains(&pool.name);
+    if !outrunning.is_empty() && !allowed {
+        return refuse_older(draft, pool, &outrunning);
+    }
+    // Shown with the groups that they are to have.
+    let mut values = pools::differences(&pool.wanted(), wanted);
+    if values.is_empty() && !outrunning.is_empty() {
+        values.push(ValueChange::new(
+            "ring",
+            "that of the proxies".to_owned(),
+            "that of the file".to_owned(),
+        ));
+    }
+    let (old, new) = (present.ring(), config.ring());
+    let share = ring::moved(old, new, |one, other| {
+        present.servers[one].group == config.servers[other].group
+    });
+    let tags_differ = present.rules.hash_tag != config.rules.hash_tag;
+    if (tags_differ || !share.is_none()) && !allowed {
+        return refuse_moves(draft, pool, &config, share);
+    }
+    let keys = match (share.is_none(), tags_differ) {
+        (true, false) => String::new(),
+        (_, true) => format!("{share}, and those with a hash tag"),
+        _ => share.to_string(),
+    };
+    draft.plan.changes.push(FleetPlanLine::ChangePool {
+        pool: pool.name.clone(),
+        values,
+        keys,
+    });
+    put(draft, &pool.name, pool.changed, config);
+}
+
+/// After a restore only the file can tell whether the cluster has the ring that the proxies run.
+fn refuse_older(draft: &mut Draft<'_>, pool: &Pool, proxies: &[String]) {
+    let (name, first) = (&pool.name, proxies.first().map_or("", String::as_str));
+    let (more, verb) = match proxies.len() {
+        1 => (String::new(), "runs"),
+        count => (format!(" and {} more", count - 1), "run"),
+    };
+    let lines = vec![
+        format!(
+            "proxy {first}{more} {verb} a later ring of pool {name} than the backup has from which the cluster was restored."
+        ),
+        format!("If this is the present file, and has that ring: --allow-key-moves {name}"),
+    ];
+    draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines);
+}
+
+fn by_name(config: &PoolConfig) -> BTreeMap<&ServerName, &PoolServer> {
+    config.servers.iter().map(|server| (&server.name, server)).collect()
+}
+
+/// The change of a pool that moves its keys.
+struct Cause {
+    /// The subject of the sentence, and its verb.
+    subject: String,
+    verb: &'static str,
+    /// The server that it is about.
+    server: Option<ServerName>,
+    /// What to do instead.
+    advice: &'static str,
+}
+
+impl Cause {
+    fn singular(subject: &str, server: Option<&ServerName>, advice: &'static str) -> Self {
+        Self {
+            subject: subject.to_owned(),
+            verb: "moves",
+            server: server.cloned(),
+            advice,
+        }
+    }
+
+    /// A change of these servers, if there are any. `{}` stands for the name in `one`, and for the count in `several`.
+    fn of_servers(names: &[&ServerName], one: &str, several: &str, advice: &'static str) -> Option<Self> {
+        let first = *names.first()?;
+        let mut cause = Self::singular(&one.replace("{}", first.as_str()), Some(first), advice);
+        if names.len() > 1 {
+            (cause.subject, cause.verb) = (several.replace("{}", &names.len().to_string()), "move");
+        }
+        Some(cause)
+    }
+}
+
+fn cause(before: &PoolConfig, after: &PoolConfig) -> Cause {
+    const LARGER: &str = "To get more memory, give the same servers larger instances: no key moves.";
+    const MOVE: &str = "To move the data of a server, change the instances of its group: no key moves.";
+    let (old, new) = (by_name(before), by_name(after));
+    let added: Vec<&ServerName> = new.keys().filter(|name| !old.contains_key(*name)).copied().collect();
+    let removed: Vec<&ServerName> = old.keys().filter(|name| !new.contains_key(*name)).copied().collect();
+    let both = old
+        .iter()
+        .filter_map(|(name, server)| Some((*name, *server, *new.get(name)?)));
+    let both: Vec<(&ServerName, &PoolServer, &PoolServer)> = both.collect();
+    let other = |differ: fn(&PoolServer, &PoolServer) -> bool| -> Vec<&ServerName> {
+        let servers = both.iter().filter(|(_, old, new)| differ(old, new));
+        servers.map(|(name, ..)| *name).collect()
+    };
+    let regrouped = other(|old, new| old.group != new.group);
+    let weighed = other(|old, new| old.weight != new.weight);
+    let rules = if before.rules.hash != after.rules.hash {
+        Some("another hash")
+    } else if before.rules.distribution != after.rules.distribution {
+        Some("another distribution")
+    } else if before.rules.hash_tag != after.rules.hash_tag {
+        Some("another hash tag")
+    } else {
+        None
+    };
+    if let Some(rule) = rules {
+        const AGREE: &str = "Proxies and clients have to agree on the ring: leave it as it is.";
+        return Cause::singular(rule, None, AGREE);
+    }
+    if let ([name, ..], [_, ..]) = (added.as_slice(), removed.as_slice()) {
+        const KEEP: &str = "The name of a server places its keys: keep it when the instances change.";
+        return Cause::singular("another name for a server", Some(name), KEEP);
+    }
+    let removal = || {
+        const REPLACE: &str = "To replace its instances, change them in its group: no key moves.";
+        let servers = Cause::of_servers(&removed, "server {}", "{} servers", REPLACE)?.subject;
+        Some(Cause::singular(&format!("the removal of {servers}"), None, REPLACE))
+    };
+    Cause::of_servers(
+        &regrouped,
+        "another group for server {}",
+        "other groups for {} servers",
+        MOVE,
+    )
+    .or_else(|| Cause::of_servers(&added, "a new server", "{} new servers", LARGER))
+    .or_else(removal)
+    .or_else(|| {
+        Cause::of_servers(
+            &weighed,
+            "another weight of server {}",
+            "other weights of {} servers",
+            LARGER,
+        )
+    })
+    .unwrap_or_else(|| Cause::singular("this change", None, LARGER))
+}
+
+fn refuse_moves(draft: &mut Draft<'_>, pool: &Pool, config: &PoolConfig, share: Share) {
+    let Cause {
+        subject,
+        verb,
+        server,
+        advice,
+    } = cause(&pool.config, config);
+    let name = &pool.name;
+    let share_text = match share.is_none() {
+        true => "the keys that have one".to_owned(),
+        false => format!("{share} of its keys"),
+    };
+    let mut lines = vec![format!(
+        "{subject} in pool {name} {verb} {share_text} to a server that does not have them."
+    )];
+    if let Some(keys) = keys_of(draft, &pool.config).filter(|_| !share.is_none()) {
+        lines.push(format!(
+            "About {} keys would be missing for clients. While proxies restart, some use the old ring and some the new one.",
+            out_of(u128::from(keys) * u128::from(share.millionths) / 1_000_000, keys)
+        ));
+    }
+    lines.push(advice.to_owned());
+    lines.push(format!(
+        "To give the pool more servers that take their keys along: cfgserver split {name}"
+    ));
+    lines.push(format!("If the keys may be lost (a cache): --allow-key-moves {name}"));
+    match server {
+        Some(server) => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name, &server], lines),
+        None => draft.refuse(RefusalCode::MovesKeys, &[&"pools", name], lines),
+    }
+}
+
+/// The keys of all groups of a pool, if they are known.
+fn keys_of(draft: &Draft<'_>, config: &PoolConfig) -> Option<u64> {
+    let groups: BTreeSet<&GroupName> = config.servers.iter().map(|server| &server.group).collect();
+    let keys = |group: &GroupName| (draft.around.keys)(draft.state.group_named(group.as_str())?);
+    groups
+        .into_iter()
+        .map(keys)
+        .sum::<Option<u64>>()
+        .filter(|keys| *keys > 0)
+}
+
+/// `1.9 of 230 million`, or `19 of 230`.
+fn out_of(some: u128, all: u64) -> String {
+    const MILLION: u128 = 1_000_000;
+    let all = u128::from(all);
+    if all < 10 * MILLION {
+        return format!("{some} of {all}");
+    }
+    let tenths = (some * 10 + MILLION / 2) / MILLION;
+    format!(
+        "{}.{} of {} million",
+        tenths / 10,
+        tenths % 10,
+        (all + MILLION / 2) / MILLION
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::out_of;
+
+    #[test]
+    fn many_keys_are_shown_in_millions() {
+        assert_eq!(out_of(1_900_000, 230_400_000), "1.9 of 230 million");
+        assert_eq!(out_of(19, 230), "19 of 230");
+    }
+}

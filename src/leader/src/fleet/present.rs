@@ -1,0 +1,99 @@
+//! The fleet as it is, in the form of its file.
+
+use cfgserver_model::{Address, Group, OwnSettings, Place, Setting, settings};
+use cfgserver_state::{Source, State};
+
+use super::{Fleet, FleetGroup, may_be_in_file};
+
+/// The fleet as it is now. Passwords are left out.
+pub fn present(state: &State) -> Fleet {
+    let pools = state
+        .pools()
+        .map(|pool| (pool.name.clone(), pool.config.as_ref().clone()));
+    let groups = state.groups().map(|group| (group.name.clone(), group_of(state, group)));
+    let clusters = state.redis_clusters().map(|cluster| {
+        let mut config = cluster.present_config();
+        config.settings = without_secrets(config.settings.into()).settings;
+        (cluster.name.clone(), config)
+    });
+    let passed_on = state.pools().filter(|pool| !pool.own.is_empty());
+    let (zones, regions) = match &state.header().fleet {
+        Some(file) => (file.zones.clone(), file.regions.clone()),
+        None => Default::default(),
+    };
+    Fleet {
+        cluster: state.header().cluster.as_ref().map(ToString::to_string),
+        zones,
+        regions,
+        defaults: without_secrets(state.defaults().cloned().unwrap_or_default()),
+        pools: pools.collect(),
+        pool_settings: passed_on
+            .map(|pool| (pool.name.clone(), without_secrets(OwnSettings::clone(&pool.own))))
+            .collect(),
+        groups: groups.collect(),
+        redis_clusters: clusters.collect(),
+        joined: state
+            .joins()
+            .pools
+            .iter()
+            .map(|(name, joined)| (name.clone(), joined.pools.clone()))
+            .collect(),
+    }
+}
+
+fn group_of(state: &State, group: &Group) -> FleetGroup {
+    let last = state.applied(group.id);
+    // In the order of the last file, so that an exported file differs from it only where the fleet does.
+    let place = |address: &Address| {
+        let instances = last.map_or(&[][..], |last| last.instances.as_slice());
+        let listed = instances.iter().position(|known| known == address);
+        (listed.unwrap_or(usize::MAX), *address != group.primary, *address)
+    };
+    let mut instances: Vec<Address> = group.members.keys().copied().collect();
+    instances.sort_by_key(place);
+    let config = settings::accepted(&group.config);
+    let is_own = |setting: &Setting| group.own.has(settings::row(setting).name);
+    let has_quorum = state.passed_on(group, &settings::QUORUM) != Source::BuiltIn;
+    let mut settings = match group.own.names {
+        // It inherits nothing, but the file has to say so only where that makes a difference.
+        None => {
+            let inherited = settings::all(&state.inherited(group));
+            let mut settings = settings::all(&config);
+            settings.retain(|setting| !inherited.contains(setting));
+            settings
+        }
+        Some(_) => settings::all(&config).into_iter().filter(is_own).collect(),
+    };
+    if !settings
+        .iter()
+        .any(|setting| settings::is_of(&settings::QUORUM, setting))
+        && !has_quorum
+    {
+        // A new group would get a majority.
+        settings.insert(0, Setting::Quorum(config.quorum));
+    }
+    let own = without_secrets(OwnSettings {
+        settings,
+        redis: group.own.redis.clone(),
+    });
+    let as_written = |address: Address| {
+        let host = match last.filter(|last| last.instances.contains(&address)) {
+            Some(last) => last.hosts.get(&address),
+            None => group
+                .hosts
+                .get(&address)
+                .filter(|_| state.header().shared.resolve_hostnames),
+        };
+        let host = host.cloned();
+        Place { address, host }
+    };
+    FleetGroup::new(instances.into_iter().map(as_written), own)
+}
+
+pub(super) fn without_secrets(mut own: OwnSettings) -> OwnSettings {
+    own.settings.retain(|setting| {
+        let row = settings::row(setting);
+        !row.is_secret && may_be_in_file(row)
+    });
+    own
+}

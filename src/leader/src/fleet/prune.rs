@@ -1,0 +1,90 @@
+//! Pools and groups that a file had, and that are in no file any more. They go only when their number is given.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cfgserver_model::{Group, GroupName, text};
+use cfgserver_state::PoolChange;
+
+use super::plan::{Draft, FleetPlanLine};
+use super::{RefusalCode, joined, redis_clusters};
+
+pub(super) fn plan(draft: &mut Draft<'_>) {
+    let (state, request) = (draft.state, draft.request);
+    if request.is_partial() {
+        if request.prune.is_some() {
+            let line = "--prune needs the whole file: leave out --only".to_owned();
+            draft.refuse(RefusalCode::Invalid, &[], vec![line]);
+        }
+        return;
+    }
+    let fleet = &request.fleet;
+    let servers = fleet.pools.values().flat_map(|pool| &pool.servers);
+    let listed: BTreeSet<&GroupName> = servers.map(|server| &server.group).chain(fleet.groups.keys()).collect();
+    // What apply did not make is not for apply to remove.
+    let unlisted = |group: &&Arc<Group>| state.applied(group.id).is_some() && !listed.contains(&group.name);
+    let groups: Vec<_> = state.groups_by_name().filter(unlisted).collect();
+    let pools: Vec<_> = state
+        .pools()
+        .filter(|pool| !fleet.pools.contains_key(&pool.name))
+        .collect();
+    let clusters = state.redis_clusters();
+    let clusters: Vec<_> = clusters
+        .filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name))
+        .collect();
+    let sections = Vec::from_iter(
+        state
+            .joins()
+            .pools
+            .iter()
+            .filter(|(name, _)| !fleet.joined.contains_key(*name)),
+    );
+    let count = (groups.len() + pools.len() + clusters.len() + sections.len()) as u64;
+    match request.prune {
+        None => {
+            let names = pools.iter().map(|pool| format!("pool {}", pool.name));
+            let names = names.chain(groups.iter().map(|group| format!("group {}", group.name)));
+            let clusters = clusters.iter().map(|cluster| format!("redis cluster {}", cluster.name));
+            let sections = sections.iter().map(|(name, _)| format!("joined {name}"));
+            draft.plan.unlisted = names.chain(clusters).chain(sections).collect();
+        }
+        Some(wanted) if wanted != count => {
+            let others = [
+                (pools.len(), "pool"),
+                (clusters.len(), "Redis Cluster"),
+                (sections.len(), "[joined] section"),
+            ]
+            .into_iter();
+            let others = others.filter(|(number, _)| *number > 0);
+            let pools: String = others
+                .map(|(number, noun)| text::count(number as u64, noun) + " and ")
+                .collect();
+            let (some, all) = (groups.len(), state.group_count());
+            let line = format!("--prune would remove {pools}{some} of {all} groups. If that is meant: --prune {count}");
+            draft.refuse(RefusalCode::Invalid, &[], vec![line]);
+        }
+        Some(_) => {
+            clusters
+                .iter()
+                .for_each(|cluster| redis_clusters::remove(draft, cluster));
+            for (name, section) in sections {
+                joined::remove(draft, name, section);
+            }
+            for pool in pools {
+                let change = PoolChange {
+                    on: pool.changed,
+                    config: None,
+                };
+                draft.change.pools.insert(pool.name.clone(), change);
+                draft.plan.changes.push(FleetPlanLine::RemovePool {
+                    pool: pool.name.clone(),
+                });
+            }
+            for group in groups {
+                draft.change.removed.insert(group.name.clone(), group.created);
+                let group = group.name.clone();
+                draft.plan.changes.push(FleetPlanLine::RemoveGroup { group });
+            }
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The quorum of groups for which no file and no operator has one: that of a majority of the nodes. With the built-in one, a node
+//! that is cut off by itself could start a failover.
+
+use std::sync::Arc;
+
+use cfgserver_model::settings::QUORUM;
+use cfgserver_model::{Group, Setting};
+use cfgserver_state::{OwnChange, Source, State};
+
+use super::plan::Draft;
+
+pub(super) fn majority(state: &State) -> u32 {
+    state.electorate().count() as u32 / 2 + 1
+}
+
+/// Gives groups this quorum whose own is in the file no longer: an inherited value would stay without a change. Returns whether there
+/// are any. `after`: the state with the rest of the plan.
+pub(super) fn give_back(draft: &mut Draft<'_>, after: &State) -> bool {
+    let (state, quorum) = (draft.state, majority(after));
+    let has_lost = |group: &&Arc<Group>| {
+        let had = |before: &Arc<Group>| state.source(before, &QUORUM) != Source::BuiltIn;
+        group.config.quorum != quorum
+            && after.source(group, &QUORUM) == Source::BuiltIn
+            && state.group(group.id).is_some_and(had)
+    };
+    let mut is_any = false;
+    for group in after.groups().filter(has_lost) {
+        let on = state.group(group.id).map_or(0, |before| before.own.changed);
+        let change = draft.change.settings.entry(group.name.clone());
+        let change = change.or_insert_with(|| OwnChange {
+            on,
+            settings: Vec::new(),
+            redis: None,
+        });
+        // Inherited again at once, so that it gets a later default.
+        let inherited = Setting::Inherit(QUORUM.name.into());
+        change.settings.extend([Setting::Quorum(quorum), inherited]);
+        is_any = true;
+    }
+    is_any
+}

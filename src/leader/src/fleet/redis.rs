@@ -1,0 +1,393 @@
+//! What a change does to the settings of Redis instances: which of them have to change, going by what they have now.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::redis_settings::{self, DECISIVE, Effect, RedisSetting, Stop, begun, info_of_new_group, stops};
+use cfgserver_model::text::{are, count, count_that};
+use cfgserver_model::{Address, Group, GroupName, OwnSettings, ValueChange};
+use cfgserver_state::{NewRollout, Source, State};
+
+use super::RefusalCode;
+use super::effects::few;
+use super::plan::{Draft, FleetPlanLine};
+use crate::rollout::{self, Difference, Permit, SeenSettings, WantedSettings, instances, is_meant, of_group};
+
+/// From this share of its memory on an instance deletes keys, or refuses writes, soon.
+const FULL_PERCENT: u64 = 95;
+
+#[derive(Clone, Debug, Default)]
+pub struct InstanceFacts {
+    pub settings: Option<SeenSettings>,
+    /// The memory that it uses, and its limit, in bytes; 0 for no limit.
+    pub memory: Option<(u64, u64)>,
+    /// The text of its last INFO.
+    pub info: Option<Arc<[u8]>>,
+    /// A Sentinel of others that watches its group.
+    pub foreign: Option<Address>,
+    /// It cannot load the data of its primary before its own upgrade.
+    pub needs_upgrade: bool,
+}
+
+impl InstanceFacts {
+    /// What the instance does not do as it is, and what it does not do with other values.
+    fn stops(&self, seen: &SeenSettings, values: &WantedSettings) -> [BTreeSet<Stop>; 2] {
+        let info = self.info.as_deref().unwrap_or_default();
+        let present = |name: &str| seen.value(redis_settings::find(name)?.name).map(str::to_owned);
+        let wanted = |name: &str| {
+            let wanted = values.get(redis_settings::find(name)?.name);
+            wanted.cloned().or_else(|| present(name))
+        };
+        match info {
+            [] => Default::default(),
+            info => [stops(&present, info), stops(&wanted, info)],
+        }
+    }
+}
+
+/// Which settings instances are asked for before a plan: those of the file, and those that are wanted already.
+pub fn settings_to_ask(state: &State, request: &super::FleetRequest) -> WantedSettings {
+    let fleet = &request.fleet;
+    let passed_on = std::iter::once(&fleet.defaults).chain(fleet.pool_settings.values());
+    let own = fleet.groups.values().map(|group| &group.own);
+    let mut asked: WantedSettings = passed_on.chain(own).flat_map(|own| own.redis.clone()).collect();
+    let present = state
+        .defaults()
+        .into_iter()
+        .chain(state.pools().map(|pool| pool.own.as_ref()));
+    asked.extend(present.flat_map(|own| own.redis.clone()));
+    asked.extend(state.groups().flat_map(|group| group.own.redis.clone()));
+    // The one decides what the other does.
+    let decisive = || DECISIVE.iter().filter_map(|name| redis_settings::find(name));
+    if decisive().any(|setting| asked.contains_key(setting.name)) {
+        for setting in decisive() {
+            asked.entry(setting.name.to_owned()).or_default();
+        }
+    }
+    asked
+}
+
+/// Refuses values that no instance can have.
+pub(super) fn check(draft: &mut Draft<'_>) {
+    let fleet = &draft.request.fleet;
+    let named = |of: &str, name: &str| vec![of.to_owned(), name.to_owned()];
+    let defaults = std::iter::once((vec!["defaults".to_owned()], &fleet.defaults));
+    let pools = fleet
+        .pool_settings
+        .iter()
+        .map(|(name, own)| (named("pools", name.as_str()), own));
+    let groups = fleet
+        .groups
+        .iter()
+        .map(|(name, group)| (named("groups", name.as_str()), &group.own));
+    let all: Vec<(Vec<String>, &OwnSettings)> = defaults.chain(pools).chain(groups).collect();
+    for (place, own) in all {
+        for (name, value) in &own.redis {
+            let fault = match redis_settings::check(name, value) {
+                Ok(normal) if normal == (name.as_str(), value.clone()) => continue,
+                Ok((name, value)) => format!("settings of Redis are sent in their normal form: {name} {value}"),
+                Err(fault) => fault,
+            };
+            let place: Vec<&dyn std::fmt::Display> = place.iter().map(|part| part as _).collect();
+            draft.refuse(RefusalCode::Invalid, &place, vec![fault]);
+        }
+    }
+}
+
+/// A setting on which the pools of a group do not agree, and that the group does not have of its own.
+pub(super) fn disagreement<'a>(
+    pools: impl Iterator<Item = Option<&'a OwnSettings>>,
+    own: Option<&WantedSettings>,
+) -> Option<String> {
+    let none = WantedSettings::new();
+    let levels: Vec<&WantedSettings> = pools.map(|pool| pool.map_or(&none, |pool| &pool.redis)).collect();
+    let mut names = levels.iter().flat_map(|level| level.keys());
+    let is_open = |name: &&String| {
+        let differs = levels.iter().any(|level| level.get(*name) != levels[0].get(*name));
+        differs && own.is_none_or(|own| !own.contains_key(*name))
+    };
+    names.find(is_open).map(|name| format!("redis.{name}"))
+}
+
+/// A setting that gets one value from one place.
+#[derive(Default)]
+struct Changing {
+    /// How many instances change, by the value that they have.
+    from: BTreeMap<String, u64>,
+    groups: BTreeSet<GroupName>,
+}
+
+/// By the place that gives the value, the name of the setting, and its new value.
+type AllChanging = BTreeMap<(Source, &'static str, String), Changing>;
+
+/// Notes what an instance of a group gets. `wanted`: the values, and where they are from.
+fn note_changes(
+    changing: &mut AllChanging,
+    group: &Group,
+    wanted: &BTreeMap<&str, (&str, Source)>,
+    differences: Vec<Difference>,
+) {
+    for one in differences {
+        let Some((_, source)) = wanted.get(one.setting.name) else {
+            continue;
+        };
+        let row = changing
+            .entry((source.clone(), one.setting.name, one.wanted))
+            .or_default();
+        *row.from.entry(one.setting.kind.shown(&one.present)).or_default() += 1;
+        row.groups.insert(group.name.clone());
+    }
+}
+
+/// What an instance is to get that does not say what it has.
+fn unseen(before: &WantedSettings, values: &WantedSettings) -> Vec<Difference> {
+    let is_new = |(name, value): &(&String, &String)| before.get(*name) != Some(*value);
+    let difference = |(name, value): (&String, &String)| {
+        Some(Difference {
+            setting: redis_settings::find(name)?,
+            wanted: value.clone(),
+            present: before.get(name).map_or("unknown", String::as_str).to_owned(),
+        })
+    };
+    values.iter().filter(is_new).filter_map(difference).collect()
+}
+
+/// What the plan says about instances besides the settings themselves.
+#[derive(Default)]
+struct Minded {
+    changing: BTreeSet<GroupName>,
+    stops: BTreeMap<Stop, BTreeSet<GroupName>>,
+    deleting: u64,
+    refusing: u64,
+    silent: Vec<Address>,
+    left_alone: BTreeMap<String, u64>,
+    unsaved: u64,
+}
+
+/// Adds to the plan which instances change, and begins a roll-out if any does. `after` is the state with everything applied.
+pub(super) fn describe(draft: &mut Draft<'_>, after: &State) {
+    let only: Vec<String> = draft.request.names().map(str::to_owned).collect();
+    let mut changing = AllChanging::new();
+    let mut minded = Minded::default();
+    let unsaved = draft.state.rollout().map(|rollout| &rollout.unsaved);
+    let (mut has_work, mut is_changed) = (false, false);
+    let mut sent = BTreeSet::new();
+    for group in after.groups_by_name().filter(|group| is_meant(after, &only, group)) {
+        let wanted = after.wanted_redis(group);
+        let values: WantedSettings = wanted
+            .iter()
+            .map(|(name, (value, _))| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        let Some(before) = draft.state.group(group.id) else {
+            // What its instances do not do now is not known.
+            let value = |name: &str| values.get(redis_settings::find(name)?.name).cloned();
+            let info = info_of_new_group(group.members.len().saturating_sub(1));
+            minded.note_stops(group, stops(&value, info.as_bytes()));
+            has_work |= !values.is_empty();
+            is_changed |= !values.is_empty();
+            for address in instances(group) {
+                let facts = (draft.around.instance)(group, address);
+                let Some(seen @ SeenSettings::Values(_)) = &facts.settings else {
+                    continue;
+                };
+                let differences = seen.differences(&values);
+                minded.note_memory(&facts, seen, &values, differences.iter().map(|one| one.setting));
+                note_changes(&mut changing, group, &wanted, differences);
+            }
+            continue;
+        };
+        let before = rollout::wanted(draft.state, before);
+        is_changed |= values != before;
+        for address in instances(group) {
+            minded.unsaved += u64::from(unsaved.is_some_and(|unsaved| unsaved.contains(&address)));
+            if values.is_empty() {
+                continue;
+            }
+            let facts = (draft.around.instance)(group, address);
+            let Some(seen @ SeenSettings::Values(_)) = &facts.settings else {
+                minded.silent.push(address);
+                note_changes(&mut changing, group, &wanted, unseen(&before, &values));
+                continue;
+            };
+            let mut differences = seen.differences(&values);
+            // What was never wanted counts as set if it looks so.
+            let is_new = |one: &Difference| match before.get(one.setting.name) {
+                Some(before) => *before != one.wanted,
+                None => one.setting.kind.shown(&one.present) != one.setting.kind.shown(&one.wanted),
+            };
+            let unsure = seen.unsure(&values, &values.keys().cloned().collect());
+            let unsure: Vec<Difference> = unsure.into_iter().filter(is_new).collect();
+            sent.extend(unsure.iter().map(|one| one.setting.name.to_owned()));
+            differences.extend(unsure);
+            if differences.is_empty() {
+                continue;
+            }
+            minded.changing.insert(group.name.clone());
+            let [stopped, stops] = facts.stops(seen, &values);
+            if !stops.contains(&Stop::Full) {
+                minded.note_memory(&facts, seen, &values, differences.iter().map(|one| one.setting));
+            }
+            minded.note_stops(group, begun(&stopped, &stops));
+            if let Permit::Refused(reason) = of_group(group, facts.foreign, draft.state.header().now) {
+                *minded.left_alone.entry(reason).or_default() += 1;
+            }
+            note_changes(&mut changing, group, &wanted, differences);
+        }
+    }
+    has_work |= !changing.is_empty() || minded.unsaved > 0;
+    for ((source, name, to), row) in changing {
+        put(draft, after, &source, name, &to, row);
+    }
+    minded.tell(draft, after);
+    draft.plan.rollout = has_work;
+    // One that is under way does the same, and its first group is not to wait again.
+    let open = draft.state.rollout().filter(|rollout| rollout.is_open());
+    let goes_on = !is_changed && open.is_some_and(|open| open.wanted.only.is_empty() || open.wanted.only == only);
+    draft.change.rollout = (has_work && !goes_on).then_some(NewRollout {
+        soak_ms: draft.request.soak_ms,
+        only,
+        unsure: sent,
+    });
+}
+
+fn put(draft: &mut Draft<'_>, after: &State, source: &Source, name: &str, to: &str, row: Changing) {
+    let Some(setting) = redis_settings::find(name) else {
+        return;
+    };
+    let most = row.from.iter().max_by_key(|(_, instances)| **instances);
+    let value = ValueChange {
+        name: format!("redis.{name}"),
+        from: most.map(|(value, _)| value.clone()).unwrap_or_default(),
+        to: setting.kind.shown(to),
+    };
+    if *source == Source::Own {
+        let groups = row.groups.into_iter().collect();
+        return draft.plan.changes.push(FleetPlanLine::ChangeGroups { groups, value });
+    }
+    let instances: u64 = row.from.values().sum();
+    let note = format!(
+        "{}{}",
+        count_that(instances, "instance", ["changes", "change"]),
+        keepers(after, source, setting, to)
+    );
+    let of = source.to_string();
+    draft
+        .plan
+        .changes
+        .push(FleetPlanLine::ChangeSetting { of, value, note });
+}
+
+/// Instances that another level gives another value.
+fn keepers(after: &State, of: &Source, setting: &RedisSetting, to: &str) -> String {
+    let is_in = |group: &Group| match of {
+        Source::Pool(pool) => after.pools_of(&group.name).contains(pool),
+        _ => true,
+    };
+    let (mut values, mut names, mut number) = (BTreeSet::new(), BTreeSet::new(), 0);
+    for group in after.groups_by_name().filter(|group| is_in(group)) {
+        match after.wanted_redis(group).get(setting.name) {
+            Some((value, source)) if source != of && *value != to => {
+                values.insert(setting.kind.shown(value));
+                names.insert(match source {
+                    Source::Own => group.name.to_string(),
+                    other => other.to_string(),
+                });
+                number += instances(group).len();
+            }
+            _ => {}
+        }
+    }
+    if number == 0 {
+        return String::new();
+    }
+    let value = match values.len() {
+        1 => values.pop_first().unwrap_or_default(),
+        _ => "their own values".to_owned(),
+    };
+    let verb = if number == 1 { "keeps" } else { "keep" };
+    format!("; {number} {verb} {value} (set in {})", few(names.into_iter()))
+}
+
+impl Minded {
+    fn note_stops(&mut self, group: &Group, stops: BTreeSet<Stop>) {
+        for stop in stops {
+            self.stops.entry(stop).or_default().insert(group.name.clone());
+        }
+    }
+
+    /// Counts an instance that deletes keys, or refuses writes, because of the change.
+    fn note_memory(
+        &mut self,
+        facts: &InstanceFacts,
+        seen: &SeenSettings,
+        wanted: &WantedSettings,
+        mut changed: impl Iterator<Item = &'static RedisSetting>,
+    ) {
+        let Some((used, limit)) = facts.memory else { return };
+        if !changed.any(|setting| setting.effect == Effect::DeletesKeys) {
+            return;
+        }
+        let then = |name: &str| {
+            wanted
+                .get(name)
+                .map(String::as_str)
+                .or(seen.value(name))
+                .unwrap_or_default()
+        };
+        let limit = then("maxmemory").parse().unwrap_or(limit);
+        if limit == 0 || used / FULL_PERCENT < limit / 100 {
+            return;
+        }
+        match then("maxmemory-policy") {
+            "noeviction" => self.refusing += 1,
+            _ => self.deleting += 1,
+        }
+    }
+
+    fn tell(&self, draft: &mut Draft<'_>, after: &State) {
+        let mind = &mut draft.plan.mind;
+        let stops = self.stops.iter().map(|(stop, groups)| {
+            let number = count_that(groups.len() as u64, "group", stop.verbs());
+            let names = few(groups.iter().map(ToString::to_string));
+            format!("{number} {}: {names}.", stop.what())
+        });
+        // What clients notice stands first.
+        mind.splice(0..0, stops);
+        let use_much = |number| {
+            format!(
+                "{} more than {FULL_PERCENT} % of their maxmemory",
+                count_that(number, "instance", ["uses", "use"])
+            )
+        };
+        if self.deleting > 0 {
+            let line = format!("{}: they delete keys as soon as this is set.", use_much(self.deleting));
+            mind.push(line);
+        }
+        if self.refusing > 0 {
+            let line = format!("{}: they refuse writes when it is full.", use_much(self.refusing));
+            mind.push(line);
+        }
+        if self.changing.len() > 1 && draft.request.only.is_empty() && draft.request.soak_ms == 0 {
+            let pool = self.changing.iter().find_map(|group| after.pools_of(group).first());
+            let pool = pool
+                .map(|pool| format!("One pool first: --only {pool}. "))
+                .unwrap_or_default();
+            mind.push(format!("{pool}A pause after the first group: --soak 10m."));
+        }
+        for (reason, number) in &self.left_alone {
+            mind.push(format!("{} left alone: {reason}.", are(*number, "instance")));
+        }
+        if let Some(first) = self.silent.first() {
+            let instances_do = count_that(self.silent.len() as u64, "instance", ["does", "do"]);
+            mind.push(format!(
+                "{instances_do} not answer CONFIG GET, such as {first}: see cfgserver config."
+            ));
+        }
+        if self.unsaved > 0 {
+            mind.push(format!(
+                "{} would lose settings at a restart, because CONFIG REWRITE failed: it is tried again.",
+                count(self.unsaved, "instance")
+            ));
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! The Redis Clusters of the file. Only `apply` changes their sections; the shards and replicas that they have may differ from those.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, ClusterPicture, GroupConfig, HostPort, Mode, NodeAnswers, RedisCluster, RedisClusterConfig,
+    RedisClusterName, SlotGoal, Times, ValueChange, settings,
+};
+use cfgserver_redis_cluster::{ClusterScene, PlannedSlots, spare_fault};
+use cfgserver_state::{AppliedRedisCluster, State};
+
+use super::RefusalCode;
+use super::plan::{Draft, FleetPlanLine, Kept};
+use super::request::FleetRequest;
+use super::settings::{text, with};
+
+/// The first word of its sections.
+const SECTION: &str = "redis-clusters";
+
+/// What the seeds of a section have answered, and the Redis Cluster of the first one that knows slots.
+#[derive(Clone, Debug)]
+pub struct SeenSeeds {
+    pub seeds: BTreeMap<String, Result<(Address, Arc<NodeAnswers>), String>>,
+    pub cluster: RedisCluster,
+    pub picture: ClusterPicture,
+    /// What it takes to reach `shards` and `replicas`, if they are new.
+    pub reshaping: Option<(SlotGoal, PlannedSlots)>,
+}
+
+/// The sections whose seeds are asked, with the login there. One that is as it was is not: a nightly `apply` must not fail for a seed
+/// that is down, or was replaced.
+pub fn seeds_to_ask<'a>(
+    state: &State,
+    request: &'a FleetRequest,
+) -> Vec<(&'a RedisClusterName, RedisClusterConfig, GroupConfig)> {
+    let asked = wanted(state, request).filter(|(name, wanted)| {
+        let known = state.redis_cluster(name.as_str());
+        request.overwrite || known.is_none_or(|known| known.config != *wanted)
+    });
+    asked
+        .map(|(name, wanted)| (name, wanted.clone(), config(request, &wanted)))
+        .collect()
+}
+
+fn config(request: &FleetRequest, wanted: &RedisClusterConfig) -> GroupConfig {
+    let levels = [request.fleet.defaults.settings.as_slice(), &wanted.settings];
+    settings::inherited(&GroupConfig::default(), levels.into_iter())
+}
+
+/// The sections that are meant. An exported file has no passwords: those that it does not name stay.
+fn wanted<'a, 'b>(
+    state: &'b State,
+    request: &'a FleetRequest,
+) -> impl Iterator<Item = (&'a RedisClusterName, RedisClusterConfig)> + use<'a, 'b> {
+    let sections = request.fleet.redis_clusters.iter();
+    let meant = sections.filter(|(name, _)| request.covers(name.as_str()) && !request.is_about_settings());
+    meant.map(move |(name, wanted)| {
+        let known = state.redis_cluster(name.as_str());
+        let secrets = known.into_iter().flat_map(|known| &known.config.settings);
+        let named = || wanted.settings.iter().chain(&request.fleet.defaults.settings);
+        let has_any = named().any(|setting| settings::row(setting).is_secret);
+        let kept = secrets.filter(|secret| settings::row(secret).is_secret && !has_any);
+        let mut all: Vec<_> = wanted.settings.iter().chain(kept).cloned().collect();
+        all.sort_by_key(|setting| settings::row(setting).name);
+        (
+            name,
+            RedisClusterConfig {
+                settings: all,
+                ..wanted.clone()
+            },
+        )
+    })
+}
+
+pub(super) fn plan(draft: &mut Draft<'_>) {
+    refuse_taken_names(draft);
+    refuse_shared_spares(draft);
+    for (name, wanted) in wanted(draft.state, draft.request) {
+        if !is_possible(draft, name, &wanted) {
+            continue;
+        }
+        let known = draft.state.redis_cluster(name.as_str()).cloned();
+        let (seen, shape) = (draft.around.seeds.get(name), wanted.shape);
+        match (&known, seen) {
+            (None, Some(seen)) => new(draft, wanted, seen, 0),
+            (Some(known), Some(seen)) => existing(draft, known, wanted, seen),
+            (_, None) => {}
+        }
+        // A change that was cancelled or given up does not begin again with the next `apply`.
+        if let Some(known) = known.filter(|known| !draft.request.overwrite && known.config.shape == shape) {
+            let values = known.config.differences(&known.present_config()).into_iter();
+            draft.plan.kept.extend(values.map(|value| Kept {
+                of: format!("redis cluster {name}"),
+                value,
+                author: known.work.halted.as_ref().map(ToString::to_string).unwrap_or_default(),
+            }));
+        }
+    }
+}
+
+/// Adds the change of shards and replicas to the plan. Returns the work that begins with it.
+fn reshape(draft: &mut Draft<'_>, seen: &SeenSeeds) -> Option<(SlotGoal, BTreeSet<Address>)> {
+    let (name, (goal, planned)) = (&seen.cluster.name, seen.reshaping.as_ref()?);
+    let (shape, founds) = (seen.cluster.config.shape, *goal == SlotGoal::Found);
+    if !planned.refused.is_empty() {
+        let option = if shape.shards.is_some() { "shards" } else { "replicas" };
+        let lines = planned
+            .refused
+            .iter()
+            .map(|why| format!("{name} cannot get its shards and replicas: {why}"));
+        draft.refuse(RefusalCode::CannotChange, &[&SECTION, name, &option], lines.collect());
+        return None;
+    }
+    if planned.plan.is_empty() && !founds {
+        return None;
+    }
+    let is_observed = config(draft.request, &seen.cluster.config).mode == Mode::Observe;
+    let observed =
+        is_observed.then(|| format!("{name} is in mode observe: its shards and replicas change when that ends."));
+    draft.plan.mind.extend(observed);
+    let present = if founds { 0 } else { seen.picture.shards.len() };
+    draft.plan.changes.push(FleetPlanLine::ReshapeRedisCluster {
+        name: name.clone(),
+        shards_before: present,
+        shards: shape.shards.map_or(present, usize::from),
+        lines: planned.lines.clone(),
+    });
+    Some((
+        *goal,
+        seen.cluster.work.freed.iter().filter(|_| founds).copied().collect(),
+    ))
+}
+
+/// Refuses a change that would leave slots open.
+fn refuse_if_busy(draft: &mut Draft<'_>, known: &RedisCluster) -> bool {
+    let (name, Some(slots)) = (&known.name, &known.work.slots) else {
+        return false;
+    };
+    let line = format!(
+        "the {} of {name} is under way: wait for it, or: cfgserver changes cancel {name}",
+        slots.goal
+    );
+    draft.refuse(RefusalCode::CannotChange, &[&SECTION, name], vec![line]);
+    true
+}
+
+/// `status NAME` must know what is meant.
+fn refuse_taken_names(draft: &mut Draft<'_>) {
+    let (state, fleet) = (draft.state, &draft.request.fleet);
+    let known = state.redis_clusters().map(|cluster| &cluster.name);
+    let known = known.filter(|name| !fleet.redis_clusters.contains_key(*name));
+    for name in fleet.redis_clusters.keys().chain(known) {
+        let is_pool =
+            state.pool(name.as_str()).is_some() || fleet.pools.keys().any(|pool| pool.as_str() == name.as_str());
+        let other = match (is_pool, draft.will_have(name)) {
+            (true, _) => "pool",
+            (false, true) => "group",
+            (false, false) => continue,
+        };
+        let line = format!("{name} is the name of a {other} and of a Redis Cluster: give one of them another");
+        draft.refuse(RefusalCode::Invalid, &[&SECTION, name], vec![line]);
+    }
+}
+
+fn refuse_shared_spares(draft: &mut Draft<'_>) {
+    let (state, fleet) = (draft.state, &draft.request.fleet);
+    let mut owners: BTreeMap<Address, String> = BTreeMap::new();
+    if fleet.redis_clusters.values().any(|wanted| !wanted.spares.is_empty()) {
+        let groups = fleet.groups.iter();
+        owners.extend(groups.flat_map(|(name, group)| {
+            group
+                .instances
+                .iter()
+                .map(move |address| (*address, format!("in group {name}")))
+        }));
+    }
+    let unlisted = state
+        .redis_clusters()
+        .filter(|cluster| !fleet.redis_clusters.contains_key(&cluster.name));
+    for cluster in unlisted.filter(|_| draft.request.prune.is_none()) {
+        owners.extend(
+            cluster
+                .spares()
+                .map(|spare| (spare, format!("a spare of {}", cluster.name))),
+        );
+    }
+    for (name, wanted) in &fleet.redis_clusters {
+        for spare in &wanted.spares {
+            if let Some(other) = owners.insert(*spare, format!("a spare of {name}")) {
+                let line = format!("{spare} is {other}, and a spare of {name}: an instance has one owner");
+                draft.refuse(RefusalCode::Invalid, &[&SECTION, name, &"spares"], vec![line]);
+            }
+        }
+    }
+}
+
+/// Refuses what no file can have. `cfgserver` does not send it, but any client may.
+fn is_possible(draft: &mut Draft<'_>, name: &RedisClusterName, wanted: &RedisClusterConfig) -> bool {
+    let mut rows = wanted.settings.iter().map(settings::row);
+    let foreign = rows.find(|row| !RedisClusterConfig::SETTINGS.contains(&row.name));
+    let fault = match (
+        foreign,
+        wanted.seeds.iter().find_map(|seed| seed.parse::<HostPort>().err()),
+    ) {
+        (Some(row), _) => format!("{} is no setting of a Redis Cluster", row.name),
+        (None, Some(error)) => error.to_string(),
+        (None, None) if wanted.seeds.is_empty() && wanted.shape.shards.is_none() => {
+            format!("{name} needs seeds: the addresses of some of its nodes")
+        }
+        (None, None) if wanted.shape.shards == Some(0) || wanted.shape.nodes() > RedisCluster::NODES_MAX => {
+            format!("{name} can have from 1 shard to {} nodes", RedisCluster::NODES_MAX)
+        }
+        (None, None) if wanted.seeds.len().max(wanted.spares.len()) > RedisCluster::NODES_MAX => {
+            format!("{name} has more than {} seeds or spares", RedisCluster::NODES_MAX)
+        }
+        (None, None) => return true,
+    };
+    draft.refuse(RefusalCode::Invalid, &[&SECTION, name], vec![fault]);
+    false
+}
+
+/// Why a seed does not lead to the Redis Cluster that has these nodes. One that is down is not known to be wrong.
+fn seed_fault(seen: &SeenSeeds, seed: &String, cluster: &RedisCluster) -> Option<String> {
+    match seen.seeds.get(seed)? {
+        Ok((_, answers)) if cluster.nodes.contains_key(&answers.view.id) => None,
+        Ok((_, answers)) if !answers.view.knows_slots() => {
+            let founds = seen
+                .reshaping
+                .as_ref()
+                .is_some_and(|(goal, _)| *goal == SlotGoal::Found);
+            (!founds).then(|| format!("seed {seed} is in no Redis Cluster that has slots"))
+        }
+        Ok(_) => Some(format!("seed {seed} is a node of another Redis Cluster")),
+        Err(_) if seed.parse().is_ok_and(|address| cluster.node_at(address).is_some()) => None,
+        Err(why) => Some(format!("seed {seed} {why}")),
+    }
+}
+
+fn refuse_seeds(draft: &mut Draft<'_>, name: &RedisClusterName, mut lines: Vec<String>, advice: &str) -> bool {
+    if lines.is_empty() {
+        return false;
+    }
+    lines.push(advice.to_owned());
+    draft.refuse(RefusalCode::CannotJoin, &[&SECTION, name, &"seeds"], lines);
+    true
+}
+
+fn new(draft: &mut Draft<'_>, wanted: RedisClusterConfig, seen: &SeenSeeds, on: u64) {
+    let (found, name) = (&seen.cluster, &seen.cluster.name);
+    let mut faults: Vec<String> = wanted
+        .seeds
+        .iter()
+        .filter_map(|seed| seed_fault(seen, seed, found))
+        .collect();
+    let is_unseen = faults.is_empty() && found.nodes.is_empty();
+    faults.extend(is_unseen.then(|| format!("{name} has no seeds, and no spare that is empty")));
+    let recorded = draft.state.redis_clusters().map(Arc::as_ref);
+    let planned = draft.around.seeds.values().map(|seen| &seen.cluster);
+    let mut others = recorded
+        .chain(planned.filter(|other| other.name < *name))
+        .filter(|other| other.name != *name);
+    let same = others.find(|other| found.nodes.keys().any(|id| other.nodes.contains_key(id)));
+    faults.extend(same.map(|other| format!("the seeds of {name} lead to the Redis Cluster {}", other.name)));
+    let in_group = found
+        .nodes
+        .values()
+        .find_map(|node| Some((node.address, draft.state.group_at(node.address)?)));
+    faults.extend(
+        in_group.map(|(address, group)| format!("{address} is in group {0}: SENTINEL REMOVE {0} first", group.name)),
+    );
+    if refuse_seeds(
+        draft,
+        name,
+        faults,
+        "The seeds must be nodes of one Redis Cluster. For a new one: empty instances, and shards = N.",
+    ) {
+        return;
+    }
+    mind_spares(draft, seen);
+    draft.plan.changes.push(FleetPlanLine::AddRedisCluster {
+        name: name.clone(),
+        shards: seen.picture.shards.len(),
+        nodes: found.nodes.len(),
+        spares: wanted.spares.len(),
+        mode: config(draft.request, &wanted).mode,
+    });
+    let applied = AppliedRedisCluster {
+        on,
+        config: Some(wanted),
+        nodes: Some(found.nodes.clone()),
+        begins: reshape(draft, seen),
+    };
+    draft.change.redis_clusters.insert(name.clone(), applied);
+}
+
+fn existing(draft: &mut Draft<'_>, known: &RedisCluster, wanted: RedisClusterConfig, seen: &SeenSeeds) {
+    let (name, found) = (&known.name, &seen.cluster.nodes);
+    let is_another = !found.is_empty() && !found.keys().any(|id| known.nodes.contains_key(id));
+    if is_another && draft.request.overwrite {
+        return new(draft, wanted, seen, known.changed);
+    }
+    let is_reshaped = seen
+        .reshaping
+        .as_ref()
+        .is_some_and(|(_, planned)| !planned.plan.is_empty() || !planned.refused.is_empty());
+    if known.config == wanted && !is_reshaped || known.config.shape != wanted.shape && refuse_if_busy(draft, known) {
+        return;
+    }
+    let members = if is_another || found.is_empty() {
+        known
+    } else {
+        &seen.cluster
+    };
+    let added = wanted.seeds.iter().filter(|seed| !known.config.seeds.contains(seed));
+    let faults = added.filter_map(|seed| seed_fault(seen, seed, members)).collect();
+    if refuse_seeds(
+        draft,
+        name,
+        faults,
+        &format!("If {name} is to be another Redis Cluster from now on: --overwrite"),
+    ) {
+        return;
+    }
+    if wanted.spares != known.config.spares && !found.is_empty() {
+        mind_spares(draft, seen);
+    }
+    let mut values = known.config.differences(&wanted);
+    let [before, after] =
+        [&known.config, &wanted].map(|one| with(&config(draft.request, &RedisClusterConfig::default()), &one.settings));
+    let rows = settings::differing(&before, &after).into_iter();
+    values.extend(rows.map(|row| ValueChange::new(row.name, text(row, &before), text(row, &after))));
+    let line = (known.config != wanted).then(|| FleetPlanLine::ChangeRedisCluster {
+        name: name.clone(),
+        values,
+    });
+    draft.plan.changes.extend(line);
+    let applied = AppliedRedisCluster {
+        on: known.changed,
+        config: Some(wanted),
+        nodes: None,
+        begins: reshape(draft, seen),
+    };
+    draft.change.redis_clusters.insert(name.clone(), applied);
+}
+
+fn mind_spares(draft: &mut Draft<'_>, seen: &SeenSeeds) {
+    let scene = ClusterScene {
+        state: draft.state,
+        cluster: &seen.cluster,
+        picture: &seen.picture,
+        times: Times::default(),
+    };
+    for spare in seen.cluster.spares() {
+        let fault = spare_fault(&scene, spare, None);
+        let name = &seen.cluster.name;
+        draft
+            .plan
+            .mind
+            .extend(fault.map(|why| format!("{spare} is no use as a spare of {name}: it {why}.")));
+    }
+}
+
+/// Takes a Redis Cluster off the record that is in no file any more.
+pub(super) fn remove(draft: &mut Draft<'_>, cluster: &RedisCluster) {
+    if refuse_if_busy(draft, cluster) {
+        return;
+    }
+    let applied = AppliedRedisCluster {
+        on: cluster.changed,
+        config: None,
+        nodes: None,
+        begins: None,
+    };
+    let name = cluster.name.clone();
+    draft.change.redis_clusters.insert(name.clone(), applied);
+    draft.plan.changes.push(FleetPlanLine::RemoveRedisCluster { name });
+}

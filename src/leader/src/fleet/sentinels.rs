@@ -1,0 +1,315 @@
+//! Groups that Sentinels of others watch. Two systems that replace primaries can choose two different ones, so such a group begins
+//! in mode `observe`, and a plan that ends this mode names the Sentinels.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use cfgserver_model::resp::{ClientLine, Reply};
+use cfgserver_model::settings::{self, MODE};
+use cfgserver_model::text::count;
+use cfgserver_model::{Address, Group, GroupConfig, GroupName, Mode, OwnSettings, Setting};
+use cfgserver_state::{AppliedGroup, State};
+
+use super::groups::groups_to_make;
+use super::plan::Draft;
+use super::settings::FileSettings;
+use super::{BESIDE_SENTINELS, FleetRequest, RefusalCode};
+
+/// A Sentinel sends requests every second. One that has sent none for so long is gone: its host may have died without closing its
+/// connections.
+const GONE_S: u64 = 60;
+/// Hosts that a text names.
+const HOSTS_MAX: usize = 3;
+
+/// Sentinels among the clients of an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SeenSentinels {
+    None,
+    /// They connect from these hosts; empty if the instance does not show from where.
+    From(BTreeSet<IpAddr>),
+    /// The instance does not show its clients to the user of the nodes.
+    Hidden,
+}
+
+impl SeenSentinels {
+    /// Reads the replies to `PUBSUB NUMSUB __sentinel__:hello` and `CLIENT LIST`. A Sentinel that may not name its connections is
+    /// found by its subscription, and one that may not subscribe by the names.
+    pub fn read(subscribers: Option<&Reply>, clients: Option<&Reply>) -> Self {
+        let subscribers = match subscribers {
+            Some(Reply::Array(items)) => match items.get(1) {
+                Some(Reply::Integer(number)) => Some(*number),
+                _ => None,
+            },
+            _ => None,
+        };
+        let list = match clients {
+            Some(Reply::Bulk(list) | Reply::Verbatim(list)) => Some(list),
+            _ => None,
+        };
+        if subscribers.is_none() && list.is_none() {
+            return Self::Hidden;
+        }
+        let lines = list.into_iter().flat_map(|list| ClientLine::all(list));
+        let named = lines.filter(|line| line.field("name").is_some_and(|name| name.starts_with("sentinel-")));
+        let (mut hosts, mut is_watched, mut subscribed) = (BTreeSet::new(), false, 0);
+        for line in named {
+            subscribed += i64::from(line.field("name").is_some_and(|name| name.ends_with("-pubsub")));
+            let idle_s = line.field("idle").and_then(|idle| idle.parse::<u64>().ok());
+            if idle_s.is_none_or(|idle_s| idle_s < GONE_S) {
+                is_watched = true;
+                let from = line.field("addr").and_then(|from| from.parse::<SocketAddr>().ok());
+                hosts.extend(from.map(|from| from.ip().to_canonical()));
+            }
+        }
+        match is_watched || subscribers.is_some_and(|number| number > subscribed) {
+            true => Self::From(hosts),
+            false => Self::None,
+        }
+    }
+
+    /// What two instances of a group show together.
+    pub fn and(self, other: &Self) -> Self {
+        match (self, other) {
+            (Self::From(mut hosts), Self::From(others)) => {
+                hosts.extend(others);
+                Self::From(hosts)
+            }
+            (Self::From(hosts), _) => Self::From(hosts),
+            (_, Self::From(hosts)) => Self::From(hosts.clone()),
+            (Self::Hidden, _) | (_, Self::Hidden) => Self::Hidden,
+            (Self::None, Self::None) => Self::None,
+        }
+    }
+}
+
+/// The instances whose Sentinels matter to a request, with the configuration to reach each group with: those of new groups, and of
+/// groups that may leave mode `observe`.
+pub fn instances_to_watch(state: &State, request: &FleetRequest) -> Vec<(Vec<Address>, GroupConfig)> {
+    let new = groups_to_make(state, request).into_iter();
+    let mut instances: Vec<_> = new.map(|(group, config)| (group.instances.clone(), config)).collect();
+    let file = FileSettings::new(state, request);
+    let leaving = state.groups().filter(|group| may_leave(state, request, &file, group));
+    instances.extend(leaving.map(|group| (group.members.keys().copied().collect(), group.config.clone())));
+    instances
+}
+
+/// Whether a group may leave mode `observe`. Others are not asked: an `apply` that waits makes plan after plan.
+fn may_leave(state: &State, request: &FleetRequest, file: &FileSettings<'_>, group: &Group) -> bool {
+    if group.config.mode != Mode::Observe {
+        return false;
+    }
+    let name = &group.name;
+    let in_file = request.fleet.groups.get(name).filter(|_| request.covers_group(name));
+    let none = OwnSettings::default();
+    let own = in_file.map_or(&none, |wanted| &wanted.own);
+    let is_changed = |last: &AppliedGroup| file.has_mode(name, own) || has_mode(&last.own);
+    let stays = match in_file {
+        _ if !group.own.has(MODE.name) => false,
+        None => true,
+        Some(_) => !request.overwrite && state.applied(group.id).is_some_and(|last| !is_changed(last)),
+    };
+    !stays && file.config(name, own).mode == Mode::Manage
+}
+
+fn has_mode(own: &OwnSettings) -> bool {
+    own.settings.iter().any(|setting| settings::is_of(&MODE, setting))
+}
+
+/// The same settings with mode `observe`.
+pub(super) fn observing(own: &OwnSettings) -> OwnSettings {
+    let mut own = own.clone();
+    own.settings.retain(|setting| !settings::is_of(&MODE, setting));
+    own.settings.push(Setting::Mode(Mode::Observe));
+    own
+}
+
+/// Whether a new group begins in mode `observe`, although no file says so.
+pub(super) fn begins_observed(draft: &Draft<'_>, file: &FileSettings<'_>, name: &GroupName, own: &OwnSettings) -> bool {
+    !file.has_mode(name, own) && draft.plan.sentinels.contains_key(name)
+}
+
+/// Whether a group stays in mode `observe`, although no file says so: Sentinels watched it when it was applied first. That they
+/// are gone is for an operator to say, since they may come back.
+pub(super) fn stays_observed(
+    draft: &Draft<'_>,
+    file: &FileSettings<'_>,
+    group: &Group,
+    own: &OwnSettings,
+    last: Option<&AppliedGroup>,
+) -> bool {
+    let is_observed = group.config.mode == Mode::Observe && group.own.has(MODE.name);
+    let is_watched = || draft.plan.sentinels.contains_key(&group.name);
+    is_observed
+        && !file.has_mode(&group.name, own)
+        && !draft.request.overwrite
+        && last.map_or_else(is_watched, |last| last.observed)
+}
+
+/// Notes the Sentinels that were found, by their groups.
+pub(super) fn note(draft: &mut Draft<'_>) {
+    let (state, seen) = (draft.state, draft.around.sentinels);
+    if seen.is_empty() {
+        return;
+    }
+    let wanted = draft.request.fleet.groups.iter();
+    let new = wanted.filter(|(name, _)| state.group_named(name.as_str()).is_none());
+    let new = new.map(|(name, group)| (name, of(seen, &group.instances)));
+    let present = state
+        .groups()
+        .map(|group| (&group.name, of(seen, group.members.keys())));
+    for (name, found) in new.chain(present) {
+        match found {
+            SeenSentinels::None => {}
+            SeenSentinels::From(hosts) => _ = draft.plan.sentinels.insert(name.clone(), hosts),
+            SeenSentinels::Hidden => draft.plan.unseen_sentinels.push(name.clone()),
+        }
+    }
+}
+
+fn of<'a>(seen: &BTreeMap<Address, SeenSentinels>, instances: impl IntoIterator<Item = &'a Address>) -> SeenSentinels {
+    let found = instances.into_iter().filter_map(|address| seen.get(address));
+    found.fold(SeenSentinels::None, SeenSentinels::and)
+}
+
+/// Refuses to have the nodes manage groups that Sentinels watch, unless an operator insists.
+pub(super) fn warn(draft: &mut Draft<'_>, after: &State) {
+    let mut watched = BTreeMap::new();
+    let mut unseen = Vec::new();
+    for (id, group) in after.groups_changed_since(draft.state) {
+        let before = draft.state.group(id).map(|before| before.config.mode);
+        let Some(group) = group.filter(|group| group.config.mode == Mode::Manage && before != Some(Mode::Manage))
+        else {
+            continue;
+        };
+        if let Some(hosts) = draft.plan.sentinels.get(&group.name) {
+            watched.insert(group.name.clone(), hosts.clone());
+        } else if draft.plan.unseen_sentinels.contains(&group.name) {
+            unseen.push(group.name.clone());
+        }
+    }
+    if let Some(line) = two_managers(&watched) {
+        if draft.request.beside_sentinels {
+            draft.plan.mind.push(line);
+        } else {
+            let lines = vec![line, format!("To let both act: {BESIDE_SENTINELS}")];
+            draft.refuse_without(BESIDE_SENTINELS, RefusalCode::Watched, &[], lines);
+        }
+    }
+    draft.plan.mind.extend(unknown_managers(&unseen));
+}
+
+/// Says which Sentinels would manage groups together with the nodes; `None` without any.
+pub fn two_managers(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> Option<String> {
+    (!watched.is_empty()).then(|| {
+        format!(
+            "{}. Sentinels and nodes can replace a primary by two different ones: stop every Sentinel.",
+            watching(watched)
+        )
+    })
+}
+
+/// Says of which groups it cannot be seen whether Sentinels watch them; `None` without any.
+pub fn unknown_managers(groups: &[GroupName]) -> Option<String> {
+    let groups = named(groups.iter())?;
+    Some(format!(
+        "Whether a Sentinel watches {groups} cannot be seen: the nodes' user may use neither PUBSUB NUMSUB nor CLIENT LIST."
+    ))
+}
+
+/// `a Sentinel at 10.0.0.1 watches orders`
+pub fn watching(watched: &BTreeMap<GroupName, BTreeSet<IpAddr>>) -> String {
+    let hosts: BTreeSet<String> = watched.values().flatten().map(ToString::to_string).collect();
+    let shown: Vec<&str> = hosts.iter().take(HOSTS_MAX).map(String::as_str).collect();
+    let shown = shown.join(", ");
+    let subject = match hosts.len() {
+        0 => "A Sentinel watches".to_owned(),
+        1 => format!("A Sentinel at {shown} watches"),
+        some if some <= HOSTS_MAX => format!("Sentinels at {shown} watch"),
+        many => format!("Sentinels at {shown} and {} more hosts watch", many - HOSTS_MAX),
+    };
+    format!("{subject} {}", named(watched.keys()).unwrap_or_default())
+}
+
+/// `orders`, or `12 groups, such as orders`; `None` without any.
+fn named<'a>(mut groups: impl ExactSizeIterator<Item = &'a GroupName>) -> Option<String> {
+    let number = groups.len() as u64;
+    let first = groups.next()?;
+    Some(match number {
+        1 => first.to_string(),
+        _ => format!("{}, such as {first}", count(number, "group")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn subscribers(number: i64) -> Reply {
+        Reply::Array(vec![Reply::bulk("__sentinel__:hello"), Reply::Integer(number)])
+    }
+
+    fn seen(number: i64, list: &str) -> SeenSentinels {
+        SeenSentinels::read(Some(&subscribers(number)), Some(&Reply::bulk(list)))
+    }
+
+    fn from(hosts: &[&str]) -> SeenSentinels {
+        SeenSentinels::From(hosts.iter().filter_map(|host| host.parse().ok()).collect())
+    }
+
+    #[test]
+    fn sentinels_are_known_by_their_names_and_their_subscriptions() {
+        let both = "id=3 addr=10.0.0.9:1 name=sentinel-0123abcd-pubsub idle=1\n\
+                    id=4 addr=10.0.0.9:2 name=sentinel-0123abcd-cmd idle=0\n";
+        assert_eq!(seen(1, both), from(&["10.0.0.9"]));
+        let may_not_subscribe = "id=4 addr=[fd00::9]:2 name=sentinel-0123abcd-cmd idle=0\n";
+        assert_eq!(seen(0, may_not_subscribe), from(&["fd00::9"]));
+        let may_not_name_itself = "id=4 addr=10.0.0.9:2 name= idle=0 cmd=ping\n";
+        assert_eq!(seen(1, may_not_name_itself), from(&[]));
+        let nodes = "id=3 addr=10.0.0.7:1 name=cfgserver-0123abcd/10.0.0.1:6379-leader-4 idle=0\n";
+        assert_eq!(seen(0, nodes), SeenSentinels::None);
+    }
+
+    #[test]
+    fn a_sentinel_whose_host_died_is_none() {
+        let list = "id=3 addr=10.0.0.9:1 name=sentinel-0123abcd-pubsub idle=60\n\
+                    id=4 addr=10.0.0.9:2 name=sentinel-0123abcd-cmd idle=61\n";
+        assert_eq!(seen(1, list), SeenSentinels::None);
+    }
+
+    #[test]
+    fn an_instance_may_hide_its_clients() {
+        let refused = Reply::error("NOPERM this user has no permissions");
+        let (none, two) = (subscribers(0), subscribers(2));
+        let read = |subscribers, clients| SeenSentinels::read(Some(subscribers), Some(clients));
+        assert_eq!(read(&refused, &refused), SeenSentinels::Hidden);
+        assert_eq!(read(&none, &refused), SeenSentinels::None);
+        assert_eq!(read(&two, &refused), from(&[]));
+        assert_eq!(SeenSentinels::Hidden.and(&SeenSentinels::None), SeenSentinels::Hidden);
+        assert_eq!(SeenSentinels::Hidden.and(&from(&["10.0.0.9"])), from(&["10.0.0.9"]));
+    }
+
+    #[test]
+    fn sentinels_are_named_in_few_words() {
+        let watched = |groups: &[&str], hosts: u8| -> BTreeMap<GroupName, BTreeSet<IpAddr>> {
+            let hosts: BTreeSet<IpAddr> = (0..hosts).map(|host| IpAddr::from([10, 0, 0, host])).collect();
+            let names = groups.iter().filter_map(|name| GroupName::new(name).ok());
+            names.map(|name| (name, hosts.clone())).collect()
+        };
+        for (groups, hosts, expected) in [
+            (&["a"][..], 0, "A Sentinel watches a"),
+            (&["a"], 1, "A Sentinel at 10.0.0.0 watches a"),
+            (
+                &["a", "b"],
+                2,
+                "Sentinels at 10.0.0.0, 10.0.0.1 watch 2 groups, such as a",
+            ),
+            (
+                &["a"],
+                5,
+                "Sentinels at 10.0.0.0, 10.0.0.1, 10.0.0.2 and 2 more hosts watch a",
+            ),
+        ] {
+            assert_eq!(watching(&watched(groups, hosts)), expected);
+        }
+    }
+}

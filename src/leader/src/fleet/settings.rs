@@ -1,0 +1,365 @@
+//! Settings of the file: those of the whole fleet and of pools, which groups inherit, and the groups' own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::settings::{self, Row, TABLE};
+use cfgserver_model::{Group, GroupConfig, GroupName, OwnSettings, Setting, Timestamp, ValueChange};
+use cfgserver_state::{AppliedGroup, OwnChange, State};
+
+use super::plan::Draft;
+use super::{Fleet, FleetRequest, RefusalCode, ValueVerdict, compare, groups, quorum, redis};
+
+/// The settings of each row, as a configuration has them.
+type Rows = BTreeMap<&'static str, Vec<Setting>>;
+
+/// What the file says about settings, besides those of groups.
+pub(super) struct FileSettings<'a> {
+    fleet: &'a Fleet,
+    /// For pools and groups that are applied by themselves: the defaults of the file that the cluster does not have yet.
+    carried: OwnSettings,
+    pools_of: BTreeMap<&'a GroupName, Vec<&'a PoolName>>,
+}
+
+impl<'a> FileSettings<'a> {
+    pub(super) fn new(state: &State, request: &'a FleetRequest) -> Self {
+        let fleet = &request.fleet;
+        let mut pools_of: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (name, pool) in &fleet.pools {
+            for server in &pool.servers {
+                let pools = pools_of.entry(&server.group).or_default();
+                if pools.last() != Some(&name) {
+                    pools.push(name);
+                }
+            }
+        }
+        let none = OwnSettings::default();
+        let carried = match request.is_partial() {
+            true => difference(&fleet.defaults, state.defaults().unwrap_or(&none)),
+            false => none,
+        };
+        Self {
+            fleet,
+            carried,
+            pools_of,
+        }
+    }
+
+    /// What a group inherits by the file.
+    fn levels(&self, group: &GroupName) -> impl Iterator<Item = &'a [Setting]> {
+        let pools = self.pools_of.get(group).into_iter().flatten();
+        let pools = pools.filter_map(|name| self.fleet.pool_settings.get(*name));
+        let levels = std::iter::once(&self.fleet.defaults).chain(pools);
+        levels.map(|level| level.settings.as_slice())
+    }
+
+    /// What a group has by the file. Without any quorum that is the one of `known`.
+    fn inherited(&self, group: &GroupName, known: &GroupConfig) -> GroupConfig {
+        settings::inherited(known, self.levels(group))
+    }
+
+    /// The configuration of a group that has yet to be made.
+    pub(super) fn config(&self, group: &GroupName, own: &OwnSettings) -> GroupConfig {
+        with(&self.inherited(group, &GroupConfig::default()), &own.settings)
+    }
+
+    /// Whether the file says if the nodes manage the group.
+    pub(super) fn has_mode(&self, group: &GroupName, own: &OwnSettings) -> bool {
+        self.has(&settings::MODE, group, own)
+    }
+
+    /// The quorum of a new group: a majority if the file has none, so that no node that is cut off by itself can start a
+    /// failover.
+    pub(super) fn quorum(&self, state: &State, group: &GroupName, own: &OwnSettings) -> u32 {
+        match self.has(&settings::QUORUM, group, own) {
+            true => self.config(group, own).quorum,
+            false => quorum::majority(state),
+        }
+    }
+
+    fn has(&self, row: &Row, group: &GroupName, own: &OwnSettings) -> bool {
+        let mut all = self.levels(group).flatten().chain(&own.settings);
+        all.any(|setting| settings::is_of(row, setting))
+    }
+}
+
+/// Plans what the groups of pools inherit. Only `apply` changes that, so nothing can have changed since.
+pub(super) fn plan_pools(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+    let request = draft.request;
+    let none = OwnSettings::default();
+    for name in request.fleet.pools.keys().filter(|name| request.covers_pool(name)) {
+        let present = draft.state.pool(name.as_str()).map(|pool| pool.own.clone());
+        if present.is_none() && request.is_about_settings() {
+            continue;
+        }
+        let own = request.fleet.pool_settings.get(name).unwrap_or(&none);
+        let wanted = over(&file.carried, own);
+        if present.as_deref().unwrap_or(&none) != &wanted {
+            draft.change.pool_settings.insert(name.clone(), wanted);
+        }
+    }
+    refuse_programs(draft);
+    refuse_contradictions(draft, file);
+    redis::check(draft);
+}
+
+/// Refuses what no file can have. `cfgserver` does not send it, but any client may: nodes would run a program without having
+/// been asked.
+fn refuse_programs(draft: &mut Draft<'_>) {
+    let fleet = &draft.request.fleet;
+    let pools = fleet.pool_settings.iter().map(|(name, own)| (name.as_str(), own));
+    for (of, own) in std::iter::once(("defaults", &fleet.defaults)).chain(pools) {
+        let mut rows = own.settings.iter().map(settings::row);
+        if let Some(row) = rows.find(|row| !groups::may_be_in_file(row)) {
+            let line = format!("{} cannot be in the file: set it with SENTINEL SET", row.name);
+            draft.refuse(RefusalCode::Invalid, &[&of], vec![line]);
+        }
+    }
+}
+
+/// A group of two pools must not depend on which one counts more.
+fn refuse_contradictions(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+    let request = draft.request;
+    for (group, pools) in file.pools_of.iter().filter(|(_, pools)| pools.len() > 1) {
+        let own = request.fleet.groups.get(*group).map(|group| rows(&group.own.settings));
+        let levels = pools
+            .iter()
+            .filter_map(|pool| Some((*pool, request.fleet.pool_settings.get(*pool)?)));
+        let levels: Vec<(&PoolName, Rows)> = levels.map(|(pool, own)| (pool, rows(&own.settings))).collect();
+        let own_redis = request.fleet.groups.get(*group).map(|group| &group.own.redis);
+        let of_pools = pools.iter().map(|pool| request.fleet.pool_settings.get(*pool));
+        if let Some(name) = redis::disagreement(of_pools, own_redis) {
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[&"pools", &pools[0]],
+                vec![contradiction(group, pools, &name)],
+            );
+            continue;
+        }
+        let differs = |name: &str| {
+            let mut values = levels.iter().map(|(_, rows)| rows.get(name));
+            let first = values.next();
+            values.any(|value| Some(value) != first) || levels.len() < pools.len()
+        };
+        let set = levels.iter().flat_map(|(_, rows)| rows.keys().copied());
+        let mut open = set.filter(|name| own.as_ref().is_none_or(|own| !own.contains_key(name)));
+        if let Some(name) = open.find(|name| differs(name)) {
+            draft.refuse(
+                RefusalCode::Invalid,
+                &[&"pools", &pools[0]],
+                vec![contradiction(group, pools, name)],
+            );
+        }
+    }
+}
+
+fn contradiction(group: &GroupName, pools: &[&PoolName], name: &str) -> String {
+    let pools: Vec<String> = pools.iter().map(ToString::to_string).collect();
+    let pools = pools.join(" and ");
+    format!("group {group} serves the pools {pools}, and they do not agree on {name}: set it in [groups.{group}]")
+}
+
+/// Plans the own settings of a group that exists. Gives what the file sets, for the next comparison.
+pub(super) fn plan_group(
+    draft: &mut Draft<'_>,
+    file: &FileSettings<'_>,
+    group: &Group,
+    own: &OwnSettings,
+    last: Option<&AppliedGroup>,
+) -> OwnSettings {
+    let own = own_of(draft, file, &group.name, own);
+    let mut change = OwnChange {
+        on: group.own.changed,
+        settings: Vec::new(),
+        redis: (own.redis != group.own.redis).then(|| own.redis.clone()),
+    };
+    let config = settings::accepted(&group.config);
+    let (wanted, present) = (rows(&own.settings), in_config(&config));
+    let last = last.map(|last| rows(&last.own.settings));
+    let inherited = file.inherited(&group.name, &config);
+    for row in TABLE.iter().copied().filter(|row| groups::may_be_in_file(row)) {
+        let wanted = wanted.get(row.name);
+        let own = present.get(row.name).filter(|_| group.own.has(row.name));
+        let last = last.as_ref().map(|last| last.get(row.name));
+        let was_in_file = last.is_some_and(|last| last.is_some());
+        let is_secret = row.is_secret && text(row, &config) != text(row, &GroupConfig::default());
+        if wanted.is_none() && is_secret && !was_in_file {
+            // An exported file has no passwords.
+            continue;
+        }
+        let in_file = match wanted {
+            Some(settings) => text(row, &with(&config, settings)),
+            None => text(row, &inherited),
+        };
+        let is_same = in_file == text(row, &config) && !row.is_secret;
+        match compare(last.as_ref(), &own, &wanted) {
+            ValueVerdict::Same => {}
+            // The value is as in the file already: only where it comes from may differ.
+            ValueVerdict::Keep | ValueVerdict::Conflict if is_same => {}
+            ValueVerdict::Keep if !draft.request.overwrite => {
+                draft.keep(&group.name, ValueChange::new(row.name, in_file, text(row, &config)));
+            }
+            ValueVerdict::Conflict if !draft.request.overwrite => {
+                let lines = vec![
+                    format!(
+                        "{} of {} was changed since the last apply: it is {}, and the file has {in_file}",
+                        row.name,
+                        group.name,
+                        text(row, &config)
+                    ),
+                    "To apply the file: --overwrite".to_owned(),
+                ];
+                draft.refuse(RefusalCode::Conflict, &[&"groups", &group.name, &row.name], lines);
+            }
+            ValueVerdict::Apply | ValueVerdict::Keep | ValueVerdict::Conflict => match wanted {
+                Some(settings) => {
+                    // Names that the group inherits are not to become its own.
+                    change.settings.extend(forgotten(row, present.get(row.name), settings));
+                    change.settings.extend(settings.iter().cloned());
+                }
+                None => change.settings.push(Setting::Inherit(row.name.into())),
+            },
+        }
+    }
+    if !change.settings.is_empty() || change.redis.is_some() {
+        draft.change.settings.insert(group.name.clone(), change);
+    }
+    own
+}
+
+/// The own settings of a group. One that is applied by itself has the defaults of the file among them that the cluster does
+/// not have yet: a pool that is not applied cannot pass them on.
+pub(super) fn own_of(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupName, own: &OwnSettings) -> OwnSettings {
+    let is_by_itself = draft.request.is_partial() && !is_in_covered_pool(draft, file, group);
+    if is_by_itself {
+        over(&file.carried, own)
+    } else {
+        own.clone()
+    }
+}
+
+fn is_in_covered_pool(draft: &Draft<'_>, file: &FileSettings<'_>, group: &GroupName) -> bool {
+    let mut pools = file.pools_of.get(group).into_iter().flatten();
+    pools.any(|pool| draft.request.covers_pool(pool))
+}
+
+/// Commands that have their usual names again: a rename that is not wanted any more is taken back by its usual name.
+fn forgotten(row: &Row, present: Option<&Vec<Setting>>, wanted: &[Setting]) -> Vec<Setting> {
+    let renamed = |settings: &[Setting]| -> BTreeSet<String> {
+        let command = |setting: &Setting| match setting {
+            Setting::RenameCommand { command, .. } => Some(command.clone()),
+            _ => None,
+        };
+        settings.iter().filter_map(command).collect()
+    };
+    if row.name != settings::RENAME_COMMAND.name {
+        return Vec::new();
+    }
+    let before = present.map(|present| renamed(present)).unwrap_or_default();
+    let after = renamed(wanted);
+    let usual = before.difference(&after).map(|command| Setting::RenameCommand {
+        command: command.clone(),
+        to: command.clone(),
+    });
+    usual.collect()
+}
+
+pub(super) fn text(row: &Row, config: &GroupConfig) -> String {
+    (row.value)(config, Timestamp(0)).to_string()
+}
+
+/// A configuration with other settings. New names of commands replace all earlier ones.
+pub(super) fn with(config: &GroupConfig, wanted: &[Setting]) -> GroupConfig {
+    let mut config = config.clone();
+    if wanted
+        .iter()
+        .any(|setting| settings::is_of(&settings::RENAME_COMMAND, setting))
+    {
+        config.renamed.clear();
+    }
+    for setting in wanted {
+        _ = settings::put(&mut config, setting);
+    }
+    config
+}
+
+/// Settings as a configuration has them: the same value is the same, however it was written.
+pub(super) fn rows(settings: &[Setting]) -> Rows {
+    let mut all = in_config(&with(&GroupConfig::default(), settings));
+    all.retain(|name, _| settings.iter().any(|setting| settings::row(setting).name == *name));
+    // Nothing is renamed, and that is said.
+    for setting in settings {
+        all.entry(settings::row(setting).name).or_default();
+    }
+    all
+}
+
+fn in_config(config: &GroupConfig) -> Rows {
+    let mut rows = Rows::new();
+    rows.insert(settings::RENAME_COMMAND.name, Vec::new());
+    for setting in settings::all(config) {
+        rows.entry(settings::row(&setting).name).or_default().push(setting);
+    }
+    rows
+}
+
+/// What `wanted` has, and `present` has not. What is no longer wanted has its built-in value, except for the quorum: with the
+/// built-in one, a node that is cut off could begin a failover by itself.
+fn difference(wanted: &OwnSettings, present: &OwnSettings) -> OwnSettings {
+    let (new, old) = (rows(&wanted.settings), rows(&present.settings));
+    let built_in = in_config(&GroupConfig::default());
+    let names: BTreeSet<_> = new.keys().chain(old.keys()).copied().collect();
+    let differing = names.into_iter().filter(|name| new.get(name) != old.get(name));
+    let differing = differing.filter(|name| new.contains_key(name) || *name != settings::QUORUM.name);
+    let values = differing.filter_map(|name| new.get(name).or_else(|| built_in.get(name)));
+    let redis = wanted
+        .redis
+        .iter()
+        .filter(|(name, value)| present.redis.get(*name) != Some(value));
+    OwnSettings {
+        settings: values.flatten().cloned().collect(),
+        redis: redis.map(|(name, value)| (name.clone(), value.clone())).collect(),
+    }
+}
+
+/// The settings of `own`, and where it has none, those of `below`.
+fn over(below: &OwnSettings, own: &OwnSettings) -> OwnSettings {
+    let is_replaced = |setting: &Setting| {
+        own.settings
+            .iter()
+            .any(|other| settings::is_of(settings::row(setting), other))
+    };
+    let kept = below.settings.iter().filter(|setting| !is_replaced(setting));
+    let mut redis = below.redis.clone();
+    redis.extend(own.redis.clone());
+    OwnSettings {
+        settings: kept.chain(&own.settings).cloned().collect(),
+        redis,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_of_the_file_brings_the_defaults_that_the_cluster_lacks() {
+        let own = |ms, syncs: Option<u32>| {
+            let syncs = syncs.map(Setting::ParallelSyncs);
+            OwnSettings::from([Setting::DownAfterMs(ms)].into_iter().chain(syncs).collect::<Vec<_>>())
+        };
+        assert!(difference(&own(1, Some(2)), &own(1, Some(2))).is_empty());
+        assert_eq!(difference(&own(1, None), &own(2, None)), own(1, None));
+        let without = difference(&own(1, None), &own(1, Some(2)));
+        assert_eq!(without.settings, [Setting::ParallelSyncs(1)], "the built-in value");
+        let quorum = OwnSettings::from(vec![Setting::Quorum(2)]);
+        assert!(
+            difference(&OwnSettings::default(), &quorum).is_empty(),
+            "no group gets a quorum of 1"
+        );
+        assert_eq!(
+            over(&own(1, Some(3)), &own(2, None)).settings,
+            [Setting::ParallelSyncs(3), Setting::DownAfterMs(2)]
+        );
+    }
+}

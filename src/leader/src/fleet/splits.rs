@@ -1,0 +1,451 @@
+//! Servers of the file whose groups do not exist yet, and whose keys one group has: they get groups of their own, and take their
+//! keys along.
+//!
+//! What does not live here: the steps (`crate::planned_work`).
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cfgserver_failover::planner::Elsewhere;
+use cfgserver_model::pools::{KeyOwner, Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
+use cfgserver_model::ring::{self, Share};
+use cfgserver_model::{Address, FailoverRegion, Group, GroupName};
+use cfgserver_state::State;
+
+use super::plan::{Draft, FleetPlanLine, Unfinished};
+use super::settings::{FileSettings, own_of};
+use super::{FleetGroup, FleetRequest, RefusalCode, discard_options};
+use crate::planned_work::{GroupData, Waits, check_members, waits_for_group};
+
+/// So many keys of a group are looked at before it is split.
+pub const SAMPLED_KEYS: u64 = 10_000;
+
+/// What the primary of a group that is to be split shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupSample {
+    /// Some of its keys.
+    pub keys: Vec<Bytes>,
+    /// The most replicas that an instance of the group needs to accept writes.
+    pub min_replicas: u64,
+}
+
+/// A part of a group that is to become one of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WantedSplit {
+    pub pool: PoolName,
+    /// The group that has its keys.
+    pub from: GroupName,
+    pub(super) servers: BTreeSet<ServerName>,
+    /// The share of the pool's keys that go to new groups.
+    pub(super) keys: Share,
+}
+
+/// The splits that a file asks for, by the names of the new groups.
+pub fn wanted_splits(state: &State, request: &FleetRequest) -> BTreeMap<GroupName, WantedSplit> {
+    let mut splits = BTreeMap::new();
+    if request.is_about_settings() {
+        return splits;
+    }
+    for (name, wanted) in request.fleet.pools.iter().filter(|(name, _)| request.covers_pool(name)) {
+        let is_possible = wanted.check().is_ok();
+        if let Some(pool) = state.pool(name.as_str()).filter(|_| is_possible) {
+            let new = new_groups(state, request, wanted);
+            let present = pool.wanted();
+            let of_pool = of_pool(&present, wanted, &new).unwrap_or_default();
+            let keys = match of_pool.is_empty() {
+                true => Share::default(),
+                false => ring::moved(present.ring(), wanted.ring(), |one, other| {
+                    present.servers[one].group == wanted.servers[other].group
+                }),
+            };
+            let has_keys = |(group, (from, _)): &(GroupName, (GroupName, _))| has_its_keys(state, request, group, from);
+            let of_pool = of_pool
+                .into_iter()
+                .filter(|part| !request.allow_key_moves.contains(name) || has_keys(part));
+            splits.extend(of_pool.map(|(group, (from, servers))| {
+                let pool = name.clone();
+                let split = WantedSplit {
+                    pool,
+                    from,
+                    servers,
+                    keys,
+                };
+                (group, split)
+            }));
+        }
+    }
+    // One whose own group is on its way cannot be split as well.
+    splits.retain(|_, split| state.group_named(split.from.as_str()).is_some());
+    splits
+}
+
+/// Whether all instances of a new group copy the one that has its keys: a split had begun, and the cluster is from an older backup. Then
+/// no key has to move.
+fn has_its_keys(state: &State, request: &FleetRequest, group: &GroupName, from: &GroupName) -> bool {
+    let instances = request.fleet.groups.get(group).map(|group| &group.instances);
+    let from = state.group_named(from.as_str());
+    let is_copy = |address: &Address| from.is_some_and(|from| from.replicas().any(|(replica, _)| replica == address));
+    instances.is_some_and(|instances| instances.iter().all(is_copy))
+}
+
+/// The groups of servers that do not exist, with instances.
+fn new_groups<'a>(state: &State, request: &FleetRequest, wanted: &'a PoolConfig) -> BTreeSet<&'a GroupName> {
+    let is_new = |group: &&GroupName| {
+        let has_instances = |group: &FleetGroup| !group.instances.is_empty();
+        let is_known =
+            state.group_named(group.as_str()).is_some() || state.group_before_split(group.as_str()).is_some();
+        !is_known && request.fleet.groups.get(*group).is_some_and(has_instances)
+    };
+    wanted
+        .servers
+        .iter()
+        .map(|server| &server.group)
+        .filter(is_new)
+        .collect()
+}
+
+type Parts = BTreeMap<GroupName, (GroupName, BTreeSet<ServerName>)>;
+
+/// The new groups that get all of their keys from one other group. `None` if keys go any other way.
+fn of_pool(present: &PoolConfig, wanted: &PoolConfig, new: &BTreeSet<&GroupName>) -> Option<Parts> {
+    if new.is_empty() || present.rules != wanted.rules {
+        return None;
+    }
+    let ways = RefCell::new(BTreeSet::new());
+    ring::moved(present.ring(), wanted.ring(), |one, other| {
+        ways.borrow_mut().insert((one, other));
+        true
+    });
+    let mut parts = Parts::new();
+    for (one, other) in ways.into_inner() {
+        let (from, server) = (&present.servers[one].group, &wanted.servers[other]);
+        if *from == server.group {
+            continue;
+        }
+        if !new.contains(&server.group) {
+            return None;
+        }
+        let (known, servers) = parts
+            .entry(server.group.clone())
+            .or_insert_with(|| (from.clone(), BTreeSet::new()));
+        if known != from {
+            return None;
+        }
+        servers.insert(server.name.clone());
+    }
+    Some(parts)
+}
+
+/// Gives servers that are to get groups of their own the groups that have their keys now.
+pub(super) fn before_splits(draft: &Draft<'_>, config: &mut PoolConfig) {
+    for server in &mut config.servers {
+        let pending = draft
+            .state
+            .group_before_split(server.group.as_str())
+            .map(|group| &group.name);
+        let wanted = draft.splits.get(&server.group).map(|split| &split.from);
+        if let Some(from) = pending.or(wanted) {
+            server.group = from.clone();
+        }
+    }
+}
+
+/// Gives groups that are on their way out of others the servers that the file has given them since. Returns whether there are any.
+pub(super) fn add_servers(draft: &mut Draft<'_>, pool: &Pool, wanted: &PoolConfig) -> bool {
+    let mut has_more = false;
+    for (name, split) in pool.splits.iter().filter(|(_, split)| split.is_pending()) {
+        // One that parts with another group has its writes soon.
+        let parts_with_other = |server: &PoolServer| {
+            let mut splits = pool.splits.iter();
+            splits.any(|(other, split)| other != name && split.servers.contains(&server.name))
+        };
+        let its = wanted
+            .servers
+            .iter()
+            .filter(|server| server.group == *name && !parts_with_other(server));
+        let mut servers: BTreeSet<ServerName> = its.map(|server| server.name.clone()).collect();
+        if servers.is_subset(&split.servers) {
+            continue;
+        }
+        servers.extend(split.servers.iter().cloned());
+        let more = Split {
+            servers,
+            ..split.clone()
+        };
+        let splits = draft.change.splits.entry(pool.name.clone()).or_default();
+        splits.insert(name.clone(), more);
+        has_more = true;
+    }
+    has_more
+}
+
+/// A group that is on its way out of another one. Its instances copy already: others can take their place when it is there.
+pub(super) fn unfinished(draft: &mut Draft<'_>, name: &GroupName, wanted: &FleetGroup) {
+    let others = draft.state.pending_split(name.as_str()).filter(|split| {
+        let file: BTreeSet<&Address> = wanted.instances.iter().collect();
+        !file.is_empty() && file != split.instances.iter().collect()
+    });
+    if let Some(split) = others {
+        let present: Vec<String> = split.instances.iter().map(ToString::to_string).collect();
+        let lines = vec![
+            format!(
+                "group {name} parts with {} at the moment, on {}:",
+                split.from,
+                present.join(" and ")
+            ),
+            "  its instances can change when that is done: cfgserver changes".to_owned(),
+        ];
+        return draft.refuse(RefusalCode::CannotSplit, &[&"groups", name], lines);
+    }
+    let instance = |address: &Address| Unfinished {
+        group: name.clone(),
+        instance: *address,
+        leaves: false,
+    };
+    draft.plan.unfinished.extend(wanted.instances.iter().map(instance));
+}
+
+/// Plans all splits, each group with all of its parts.
+pub(super) fn plan(draft: &mut Draft<'_>, file: &FileSettings<'_>) {
+    let mut parted: BTreeMap<GroupName, Vec<(GroupName, WantedSplit)>> = BTreeMap::new();
+    for (name, split) in &draft.splits {
+        let parts = parted.entry(split.from.clone()).or_default();
+        parts.push((name.clone(), split.clone()));
+    }
+    for (from, parts) in parted {
+        if let Some(group) = draft.state.group_named(from.as_str()).cloned() {
+            plan_group(draft, file, &group, &parts);
+        }
+    }
+}
+
+fn plan_group(draft: &mut Draft<'_>, file: &FileSettings<'_>, group: &Arc<Group>, parts: &[(GroupName, WantedSplit)]) {
+    let instances = |name: &GroupName| {
+        draft
+            .request
+            .fleet
+            .groups
+            .get(name)
+            .map(|group| group.instances.clone())
+    };
+    let parting: BTreeSet<Address> = parts.iter().filter_map(|(name, _)| instances(name)).flatten().collect();
+    // Some may copy the group already.
+    let joining: BTreeSet<Address> = parting
+        .iter()
+        .filter(|address| !group.has_address(**address))
+        .copied()
+        .collect();
+    let data = (draft.around.data)(group);
+    let Some((_, first)) = parts.first() else {
+        return;
+    };
+    let mut faults = against(draft, group, &parting, first, &data);
+    let discard: BTreeSet<Address> = draft.request.discard_data.iter().copied().collect();
+    let discard = discard.intersection(&joining).copied().collect();
+    let newcomers = draft.around.newcomers;
+    match check_members(
+        draft.state,
+        group,
+        (&joining, &discard),
+        &BTreeSet::new(),
+        newcomers,
+        &data,
+    ) {
+        Ok(new) if faults.is_empty() && !joining.is_empty() => {
+            draft.change.members.insert(group.name.clone(), new);
+        }
+        Ok(_) => {}
+        Err(against) => {
+            faults.extend(against.lines);
+            faults.extend(ways_out(draft, &first.pool, &against.with_keys));
+        }
+    }
+    if !faults.is_empty() {
+        let mut lines = vec![format!("group {} cannot be split:", group.name)];
+        lines.extend(faults.into_iter().map(|fault| format!("  {fault}")));
+        return draft.refuse(RefusalCode::CannotSplit, &[&"groups", &group.name], lines);
+    }
+    let kin: BTreeSet<GroupName> = parts
+        .iter()
+        .map(|(name, _)| name.clone())
+        .chain([group.name.clone()])
+        .collect();
+    for (name, split) in parts {
+        let Some(wanted) = draft.request.fleet.groups.get(name) else {
+            continue;
+        };
+        let own = own_of(draft, file, name, &wanted.own);
+        let quorum = file.quorum(draft.state, name, &own);
+        draft.plan.changes.push(FleetPlanLine::SplitGroup {
+            pool: split.pool.clone(),
+            group: name.clone(),
+            from: group.name.clone(),
+            instances: wanted.instances.clone(),
+            bytes: data.bytes,
+            keys: split.keys.to_string(),
+        });
+        let new = Split {
+            from: group.name.clone(),
+            servers: split.servers.clone(),
+            kin: kin.clone(),
+            instances: wanted.instances.clone(),
+            quorum,
+            own,
+            names: 0,
+            since: draft.state.header().now,
+            version: 0,
+            ignored_proxies: draft.request.ignore_proxy.iter().cloned().collect(),
+            stage: SplitStage::Copying,
+            histories: BTreeMap::new(),
+        };
+        let splits = draft.change.splits.entry(split.pool.clone()).or_default();
+        splits.insert(name.clone(), new);
+    }
+}
+
+/// How instances that hold keys can join all the same.
+fn ways_out(draft: &Draft<'_>, pool: &PoolName, with_keys: &[Address]) -> Vec<String> {
+    if with_keys.is_empty() {
+        return Vec::new();
+    }
+    // Then the keys may be the only ones of a group that the backup does not know.
+    let is_restored = draft.state.header().forgotten.is_some();
+    let known = format!(
+        "if these instances had a group already, and the cluster is from an older backup: --allow-key-moves {pool}"
+    );
+    let unneeded = format!(
+        "if their data is not needed, such as that of a split that was cancelled:{}",
+        discard_options(with_keys)
+    );
+    is_restored.then_some(known).into_iter().chain([unneeded]).collect()
+}
+
+/// What speaks against a split of a group, besides the new instances. `parting`: the instances of the other halves.
+fn against(
+    draft: &Draft<'_>,
+    group: &Group,
+    parting: &BTreeSet<Address>,
+    split: &WantedSplit,
+    data: &GroupData,
+) -> Vec<String> {
+    let (state, name) = (draft.state, &group.name);
+    let mut faults = Vec::new();
+    let stays = |address: &&Address| !parting.contains(*address);
+    let staying: Vec<&Address> = group.members.keys().filter(stays).collect();
+    if staying.len() < 2 {
+        faults.push(format!(
+            "{name} has one instance: the half that it keeps needs a second one, add it first"
+        ));
+    }
+    let home = state.region(group.primary);
+    let mut replicas = staying.iter().filter(|address| ***address != group.primary);
+    let stays_home = group.config.failover_region == FailoverRegion::Same && staying.len() > 1;
+    if stays_home && !replicas.any(|address| state.region(**address) == home) {
+        faults.push(format!(
+            "{name} has one instance in region {home}, where its primary stays (failover-region): the half that it keeps needs a second one \
+             there, add it first"
+        ));
+    }
+    let others: Vec<String> = state
+        .pools_of(name)
+        .iter()
+        .filter(|pool| **pool != split.pool)
+        .map(ToString::to_string)
+        .collect();
+    if !others.is_empty() {
+        faults.push(format!("{name} has keys of pool {} as well", others.join(" and ")));
+    }
+    if state
+        .splits()
+        .any(|(_, other, known)| known.from == *name || other == name)
+    {
+        faults.push(format!("an earlier split of {name} is not finished: cfgserver changes"));
+    }
+    if draft.change.members.contains_key(name) {
+        faults.push(format!(
+            "the file also changes the instances of {name}: apply that first"
+        ));
+    }
+    if !data.release.pauses_writes() {
+        faults.push(format!(
+            "its primary runs {}, and cannot hold writes back: Redis 6.2 can",
+            data.release
+        ));
+    }
+    if let Some(why) = waits_for_group(group, None, state.header().now).filter(|why| *why != Waits::FailoverOpen) {
+        faults.push(why.to_string());
+    }
+    let proxies = |all: Vec<String>| {
+        let is_meant = |proxy: &String| !draft.request.ignore_proxy.contains(proxy);
+        let some: Vec<String> = all.into_iter().filter(is_meant).collect();
+        let more = match some.len() {
+            0 | 1 => String::new(),
+            count => format!(" and {} more", count - 1),
+        };
+        some.into_iter().next().map(|first| (first, more))
+    };
+    if let Some((first, more)) = proxies((draft.around.old_proxies)(&split.pool)) {
+        faults.push(format!(
+            "proxy {first}{more} has no agent, so nobody knows its ring: give it one, or --ignore-proxy {first}"
+        ));
+    }
+    if let Some((first, more)) = proxies((draft.around.ejecting_proxies)(&split.pool)) {
+        faults.push(format!(
+            "proxy {first}{more} has auto_eject_hosts, and sends keys to other servers when one fails: set it to false in its file"
+        ));
+    }
+    faults.extend(parting.iter().find_map(|address| lacks_replicas(draft, *address)));
+    match draft.around.samples.get(name) {
+        Some(Ok(sample)) => {
+            faults.extend(foreign(draft, split, name, &sample.keys));
+            // The old primary is out of service, and another one of them is the primary.
+            let replicas = staying.len().saturating_sub(2) as u64;
+            if sample.min_replicas > replicas {
+                let needed = sample.min_replicas;
+                faults.push(format!(
+                    "min-replicas-to-write is {needed}, and until all proxies follow, the half that {name} keeps has {replicas}: \
+                     lower it for that long, or add an instance first"
+                ));
+            }
+        }
+        Some(Err(why)) => faults.push(format!("its keys cannot be looked at: {why}")),
+        None => {}
+    }
+    faults
+}
+
+/// Why a new instance would refuse writes as the primary of its half.
+fn lacks_replicas(draft: &Draft<'_>, address: Address) -> Option<String> {
+    let mut halves = draft.request.fleet.groups.values();
+    let half = halves.find(|half| half.instances.contains(&address))?;
+    let (needed, replicas) = match draft.around.newcomers.get(&address)? {
+        Ok(found) => (found.min_replicas, half.instances.len().saturating_sub(1) as u64),
+        Err(_) => return None,
+    };
+    (needed > replicas).then(|| {
+        format!("min-replicas-to-write of {address} is {needed}, and as a primary it would have {replicas}: lower it, or give it more replicas")
+    })
+}
+
+/// Keys that the pool has elsewhere. After the split both halves would have them.
+fn foreign(draft: &Draft<'_>, split: &WantedSplit, group: &GroupName, keys: &[Bytes]) -> Option<String> {
+    let pool = draft
+        .state
+        .pool(split.pool.as_str())
+        .filter(|_| !draft.request.keep_foreign_keys)?;
+    let is_elsewhere = |key: &&Bytes| match pool.config.owner_of(key, None) {
+        KeyOwner::Group(owner) => owner != group,
+        KeyOwner::Either(one, other) => one != group && other != group,
+        KeyOwner::Anywhere => false,
+    };
+    let found = keys.iter().filter(is_elsewhere).count();
+    (found > 0).then(|| {
+        format!(
+            "{found} of {} keys that were looked at belong to other servers (auto_eject_hosts, clients without a proxy?): \
+             --keep-foreign-keys leaves them in both halves",
+            keys.len()
+        )
+    })
+}

@@ -1,0 +1,476 @@
+//! The engine: which groups are planned when, and what follows from a plan.
+
+#[cfg(test)]
+mod tests;
+mod work;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use cfgserver_failover::detection::VoteTable;
+use cfgserver_failover::planner::{
+    self, Action, FailoverOptions, FailoverPlan, FoundHost, Memory, OrderFault, Scene, Voices, plan_manual_failover,
+};
+use cfgserver_model::{Address, Age, Group, GroupId, Host, Instant, NodeId, Revision};
+use cfgserver_state::{Command, Rejection, State};
+
+use crate::leadership::order_connections::OrderConnections;
+use crate::leadership::requests::{self, FailoverRequest};
+use crate::leadership::timers::Timers;
+use crate::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
+use crate::messages::{WriteError, WriteReply};
+use crate::planned_work::PlannedWatch;
+
+/// All groups are compared with the log at most this often. The leader's own proposals do not wait for that.
+const SCAN_EVERY_MS: Age = 5;
+/// The longest sleep: nothing is left to a wake that a bug forgot.
+const SLEEP_MS_MAX: Age = 1_000;
+/// How long a group rests after a proposal that was not carried out.
+const FAILED_PROPOSAL_MS: Age = 100;
+/// The same after one that came too late.
+const MOVED_PROPOSAL_MS: Age = 5;
+
+/// One leadership of one term. `R` is the way back to an operator.
+///
+/// After each call the driver carries out [`take_actions`](Self::take_actions).
+#[derive(Debug)]
+pub struct LeaderEngine<R> {
+    since: Instant,
+    memories: BTreeMap<GroupId, Memory>,
+    /// The state in which changes were looked for last, and when that was.
+    scanned: Arc<State>,
+    scanned_at: Instant,
+    /// The log has moved since.
+    scan: bool,
+    dirty: BTreeSet<GroupId>,
+    timers: Timers,
+    votes_expire_at: Option<Instant>,
+    proposing: BTreeMap<GroupId, Proposal<R>>,
+    /// What a group's proposal made must be applied here before the group is planned again.
+    awaited: BTreeMap<GroupId, Revision>,
+    /// Not planned before this moment.
+    held_until: BTreeMap<GroupId, Instant>,
+    requests: BTreeMap<GroupId, VecDeque<FailoverRequest<R>>>,
+    connections: OrderConnections,
+    hand_over: HandOver,
+    work: PlannedWatch,
+    actions: Vec<LeaderAction<R>>,
+}
+
+#[derive(Debug)]
+struct Proposal<R> {
+    command: Command,
+    /// The operator's request that waits for it.
+    request: Option<FailoverRequest<R>>,
+}
+
+/// How far leadership has been given away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum HandOver {
+    No,
+    /// A node reaches more. Orders that are under way come first.
+    Wanted(NodeId),
+    /// Nothing is planned until that is settled.
+    Offered,
+}
+
+/// A plan before anything of it is started, for logs and checks.
+#[derive(Debug)]
+pub struct PlanContext<'a> {
+    pub memory: &'a Memory,
+    /// Since when automatic failover was held back at the plan before this one.
+    pub held_back_before: Option<Instant>,
+    /// The operator's request; `None` for what the leader does by itself.
+    pub options: Option<FailoverOptions>,
+    /// Planned work asks for it, not an operator.
+    pub is_planned_work: bool,
+    pub plan: &'a FailoverPlan,
+    pub now: Instant,
+}
+
+/// When groups are planned.
+impl<R> LeaderEngine<R> {
+    pub fn new(now: Instant) -> Self {
+        Self {
+            since: now,
+            memories: BTreeMap::new(),
+            scanned: Arc::default(),
+            scanned_at: Instant::default(),
+            scan: true,
+            dirty: BTreeSet::new(),
+            timers: Timers::default(),
+            votes_expire_at: None,
+            proposing: BTreeMap::new(),
+            awaited: BTreeMap::new(),
+            held_until: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            connections: OrderConnections::default(),
+            hand_over: HandOver::No,
+            work: PlannedWatch::new(now),
+            actions: Vec::new(),
+        }
+    }
+
+    /// What is to be done, in this order.
+    pub fn take_actions(&mut self) -> Vec<LeaderAction<R>> {
+        std::mem::take(&mut self.actions)
+    }
+
+    /// These groups have news: sightings, votes, or commands that an instance refuses.
+    pub fn mark(&mut self, groups: impl IntoIterator<Item = GroupId>) {
+        self.dirty.extend(groups);
+    }
+
+    /// The log was applied here up to this revision.
+    pub fn log_moved(&mut self, applied: Revision) {
+        self.scan = true;
+        let arrived = self.awaited.iter().filter(|(_, awaited)| **awaited <= applied);
+        self.dirty.extend(arrived.map(|(id, _)| *id));
+        self.awaited.retain(|_, awaited| *awaited > applied);
+    }
+
+    /// Takes the groups that have news or whose time has come. They are to be planned now.
+    pub fn due(&mut self, state: &Arc<State>, votes: &mut VoteTable, now: Instant) -> BTreeSet<GroupId> {
+        if self.scan && self.scanned_at.plus(SCAN_EVERY_MS) <= now {
+            self.look_for_changes(state);
+            (self.scan, self.scanned_at) = (false, now);
+        }
+        self.dirty.extend(self.timers.take_due(now));
+        self.dirty.extend(votes.expire(now));
+        self.votes_expire_at = votes.next_expiry(now);
+        match self.hand_over {
+            HandOver::No => std::mem::take(&mut self.dirty),
+            HandOver::Wanted(_) | HandOver::Offered => BTreeSet::new(),
+        }
+    }
+
+    /// Makes groups dirty that changed in the log; all of them when other nodes vote now, or when the cluster may act again.
+    fn look_for_changes(&mut self, state: &Arc<State>) {
+        let changed = state.groups_changed_since(&self.scanned);
+        self.dirty.extend(changed.map(|(id, _)| id));
+        self.dirty.extend(state.memberships_changed_since(&self.scanned));
+        let may_act_again = state.header().standing != self.scanned.header().standing;
+        if may_act_again || !state.electorate().eq(self.scanned.electorate()) {
+            self.dirty.extend(state.groups().map(|group| group.id));
+        }
+        self.scanned = state.clone();
+    }
+
+    /// When to look again if nothing happens before.
+    pub fn wake_at(&self, now: Instant) -> Instant {
+        let scan_at = self.scan.then(|| self.scanned_at.plus(SCAN_EVERY_MS));
+        let has_news = self.hand_over == HandOver::No && !self.dirty.is_empty();
+        let work_at = self.work.look_at(&self.scanned);
+        let moments = [self.timers.next(), self.votes_expire_at, scan_at, work_at];
+        let wake_at = moments.into_iter().flatten().chain(has_news.then_some(now)).min();
+        let latest = now.plus(SLEEP_MS_MAX);
+        wake_at.map_or(latest, |at| at.min(latest)).max(now.plus(1))
+    }
+
+    /// The group, if it can be planned now. One that is gone is forgotten.
+    pub fn ready(&mut self, id: GroupId, state: &State, now: Instant) -> Option<Arc<Group>> {
+        self.timers.set(id, None);
+        let Some(group) = state.group(id) else {
+            self.forget(id);
+            return None;
+        };
+        if self.proposing.contains_key(&id) || self.awaited.contains_key(&id) {
+            // Planned again when that is done.
+            return None;
+        }
+        if let Some(held) = self.held_until.remove(&id).filter(|held| now < *held) {
+            self.held_until.insert(id, held);
+            self.timers.set(id, Some(held));
+            return None;
+        }
+        Some(state.as_managed(group))
+    }
+
+    fn forget(&mut self, id: GroupId) {
+        self.memories.remove(&id);
+        self.awaited.remove(&id);
+        self.held_until.remove(&id);
+        self.connections.close_all_of(id, &mut self.actions);
+        for request in self.requests.remove(&id).unwrap_or_default() {
+            if let Some(reply) = request.reply {
+                self.refuse(reply, WriteError::NoSuchGroup);
+            }
+        }
+    }
+}
+
+/// Plans one group, and starts the actions of the plan.
+impl<R> LeaderEngine<R> {
+    /// Plans a group that is [`ready`](Self::ready). `scene` is what is seen of it; `note` sees the plan, and nothing
+    /// follows from that.
+    pub fn plan(&mut self, group: &Arc<Group>, scene: &Scene<'_>, now: Instant, note: impl FnOnce(&PlanContext<'_>)) {
+        let id = group.id;
+        let mut memory = self.memories.remove(&id).unwrap_or_else(|| Memory::new(self.since));
+        for address in self.connections.close_outdated(group, &mut self.actions) {
+            memory.link_closed(address);
+        }
+        let held_back_before = memory.held_back_since();
+        memory.observe(scene, now);
+        let (plan, request) = self.decide(scene, &memory, now);
+        note(&PlanContext {
+            memory: &memory,
+            held_back_before,
+            options: request.as_ref().map(|request| request.options),
+            is_planned_work: request.as_ref().is_some_and(|request| request.reply.is_none()),
+            plan: &plan,
+            now,
+        });
+        for action in &plan.actions {
+            memory.started(scene, action, now);
+        }
+        let at_rest = memory.at_rest();
+        let wanted = |address| memory.has_link(address);
+        let closed = self.connections.close_idle(id, at_rest, now, wanted, &mut self.actions);
+        closed.into_iter().for_each(|address| memory.link_closed(address));
+        let idle_at = self.connections.next_end(id, at_rest);
+        self.memories.insert(id, memory);
+        self.start(group, plan.actions, request, now);
+        let wake_at = plan.wake_at.into_iter().chain(idle_at).min();
+        self.timers.set(id, wake_at.map(|at| at.max(now.plus(1))));
+    }
+
+    /// An operator's request first, if it can be granted.
+    fn decide(
+        &mut self,
+        scene: &Scene<'_>,
+        memory: &Memory,
+        now: Instant,
+    ) -> (FailoverPlan, Option<FailoverRequest<R>>) {
+        while let Some(request) = self.next_request(scene.group.id) {
+            match plan_manual_failover(scene, memory, request.options, now) {
+                Ok(actions) => {
+                    let plan = FailoverPlan {
+                        actions,
+                        ..FailoverPlan::default()
+                    };
+                    return (plan, Some(request));
+                }
+                Err(refusal) => match (requests::refused(refusal), request.reply) {
+                    (why, Some(reply)) => self.refuse(reply, why),
+                    (why, None) => self.work.refused(scene.group.id, requests::in_words(&why), now),
+                },
+            }
+        }
+        (planner::plan(scene, memory, now), None)
+    }
+
+    fn next_request(&mut self, id: GroupId) -> Option<FailoverRequest<R>> {
+        let requests = self.requests.get_mut(&id)?;
+        let request = requests.pop_front();
+        if requests.is_empty() {
+            self.requests.remove(&id);
+        }
+        request
+    }
+
+    fn start(
+        &mut self,
+        group: &Arc<Group>,
+        actions: Vec<Action>,
+        mut request: Option<FailoverRequest<R>>,
+        now: Instant,
+    ) {
+        let id = group.id;
+        for action in actions {
+            match action {
+                Action::Propose(command) => {
+                    self.actions.push(LeaderAction::Propose {
+                        group: group.clone(),
+                        command: command.clone(),
+                    });
+                    let request = request.take();
+                    self.proposing.insert(id, Proposal { command, request });
+                }
+                Action::Order { address, run_id, order } => {
+                    let job = Job::Order { run_id, order };
+                    if !self.connections.enqueue((id, address), job, &mut self.actions) {
+                        self.order_lost(id, address, now);
+                    }
+                }
+                Action::OpenLink(address) => {
+                    if self.connections.open(group, address, now, &mut self.actions) {
+                        self.order_lost(id, address, now);
+                    }
+                }
+                Action::ReadInfo(address) => {
+                    self.connections.enqueue((id, address), Job::Read, &mut self.actions);
+                }
+                Action::Look { host, port, known } => self.actions.push(LeaderAction::Look {
+                    group: group.clone(),
+                    host,
+                    port,
+                    known,
+                }),
+                Action::RefreshInfo => self.actions.push(LeaderAction::RefreshInfo(id)),
+                Action::HandOver(node) => self.hand_over = HandOver::Wanted(node),
+            }
+        }
+    }
+
+    /// The connection that the order was planned on is gone.
+    fn order_lost(&mut self, id: GroupId, address: Address, now: Instant) {
+        if let Some(memory) = self.memories.get_mut(&id) {
+            memory.answered(address, Err(OrderFault::Unknown), now);
+        }
+        self.dirty.insert(id);
+    }
+}
+
+/// What comes back.
+impl<R> LeaderEngine<R> {
+    /// The command that is being proposed for a group.
+    pub fn proposing(&self, id: GroupId) -> Option<&Command> {
+        self.proposing.get(&id).map(|proposal| &proposal.command)
+    }
+
+    /// The operator whose request the proposal of a group carries out.
+    pub fn requester(&self, id: GroupId) -> Option<&R> {
+        self.proposing.get(&id)?.request.as_ref()?.reply.as_ref()
+    }
+
+    /// A proposal came back. `applied` is the revision up to which the log was applied here.
+    pub fn proposed(&mut self, id: GroupId, result: Result<WriteReply, WriteError>, applied: Revision, now: Instant) {
+        let Some(proposal) = self.proposing.remove(&id) else {
+            return;
+        };
+        self.dirty.insert(id);
+        if let Ok(reply) = &result {
+            self.note_pause(id, &proposal.command, reply, now);
+        }
+        if let Ok(WriteReply::Outcome { revision, .. }) = &result
+            && *revision > applied
+        {
+            self.awaited.insert(id, *revision);
+        }
+        let pause_ms = match &result {
+            Ok(reply) => reply.rejection().map(|why| match why {
+                Rejection::Moved => MOVED_PROPOSAL_MS,
+                _ => FAILED_PROPOSAL_MS,
+            }),
+            Err(_) => Some(FAILED_PROPOSAL_MS),
+        };
+        if let Some(pause_ms) = pause_ms {
+            if let Some(memory) = self.memories.get_mut(&id) {
+                memory.proposal_failed();
+            }
+            self.held_until.insert(id, now.plus(pause_ms));
+        }
+        let Some(FailoverRequest {
+            options,
+            reply: Some(reply),
+        }) = proposal.request
+        else {
+            // Planned work looks again by itself.
+            return;
+        };
+        let only_recorded = matches!(proposal.command, Command::Learn { .. }) && pause_ms.is_none();
+        match requests::answer(result).filter(|_| !only_recorded) {
+            Some(result) => self.actions.push(LeaderAction::Answer { reply, result }),
+            None => {
+                let reply = Some(reply);
+                let request = FailoverRequest { options, reply };
+                self.requests.entry(id).or_default().push_front(request);
+            }
+        }
+    }
+
+    /// A job on an order connection is done, or the connection was opened.
+    pub fn done(&mut self, id: ConnectionId, news: News, owner: Owner, now: Instant) {
+        let all = self.connections.done(id, news, owner, now, &mut self.actions);
+        let Some(memory) = self.memories.get_mut(&id.group) else {
+            // The group was removed meanwhile.
+            return self.connections.close_all_of(id.group, &mut self.actions);
+        };
+        for news in all {
+            match news {
+                News::Opened(result) => memory.link_opened(id.address, result, now),
+                News::Read(result) => memory.info_read(id.address, result, now),
+                News::Answered(result) => memory.answered(id.address, result, now),
+            }
+            self.dirty.insert(id.group);
+        }
+    }
+
+    /// A host name was resolved, or could not be (`None`). Returns whether that differs from the last time.
+    pub fn looked(&mut self, id: GroupId, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
+        let Some(memory) = self.memories.get_mut(&id) else {
+            return false;
+        };
+        self.dirty.insert(id);
+        memory.looked(host, port, found, now)
+    }
+}
+
+/// Operators, and the end.
+impl<R> LeaderEngine<R> {
+    /// SENTINEL FAILOVER; `None`: there is no group of that name.
+    pub fn failover(&mut self, group: Option<GroupId>, options: FailoverOptions, reply: R) {
+        let Some(id) = group else {
+            return self.refuse(reply, WriteError::NoSuchGroup);
+        };
+        let reply = Some(reply);
+        let request = FailoverRequest { options, reply };
+        self.requests.entry(id).or_default().push_back(request);
+        self.dirty.insert(id);
+    }
+
+    fn refuse(&mut self, reply: R, why: WriteError) {
+        self.actions.push(LeaderAction::Refuse { reply, why });
+    }
+
+    /// CFG EXPLAIN: what is known of a group, looked at as the next plan would.
+    pub fn explain(&self, scene: &Scene<'_>, voices: &Voices, now: Instant) -> Vec<String> {
+        let known = self.memories.get(&scene.group.id).cloned();
+        let mut memory = known.unwrap_or_else(|| Memory::new(self.since));
+        memory.observe(scene, now);
+        planner::explain(scene, &memory, Some(voices), now)
+    }
+
+    /// What is remembered of a group.
+    pub fn memory(&self, id: GroupId) -> Option<&Memory> {
+        self.memories.get(&id)
+    }
+
+    pub fn has_orders(&self) -> bool {
+        self.connections.have_orders()
+    }
+
+    /// The node that leadership is to be given to, once no order is under way.
+    pub fn successor(&self) -> Option<NodeId> {
+        match self.hand_over {
+            HandOver::Wanted(node) => Some(node),
+            HandOver::No | HandOver::Offered => None,
+        }
+    }
+
+    /// *Leadership follows reach*: the node to offer leadership to now. The driver closes all order connections
+    /// first, and reports when this node leads on all the same ([`leads_on`](Self::leads_on)).
+    pub fn hand_over(&mut self, now: Instant) -> Option<NodeId> {
+        let to = self.successor().filter(|_| !self.has_orders())?;
+        self.hand_over = HandOver::Offered;
+        self.connections.clear();
+        for memory in self.memories.values_mut() {
+            memory.leadership_offered(now);
+        }
+        Some(to)
+    }
+
+    /// Leadership was offered long enough ago, and is still here.
+    pub fn leads_on(&mut self) {
+        self.hand_over = HandOver::No;
+        self.dirty.extend(self.memories.keys());
+    }
+
+    /// Leadership has ended: the replies to the operators that still wait.
+    pub fn leave(self) -> impl Iterator<Item = (R, WriteError)> {
+        let waiting = self.requests.into_values().flatten();
+        let proposed = self.proposing.into_values().filter_map(|proposal| proposal.request);
+        let waiting = waiting.filter_map(|request| Some((request.reply?, WriteError::NoLeader)));
+        waiting.chain(proposed.filter_map(|request| Some((request.reply?, WriteError::Unknown))))
+    }
+}

@@ -1,0 +1,362 @@
+#![allow(clippy::unwrap_used)]
+
+use cfgserver_failover::detection::parse_info;
+use cfgserver_model::testing::seen_up;
+use cfgserver_model::{Facts, GroupName, Joining, Node, RunId, Sighting, Times, Timestamp};
+use cfgserver_state::{Entry, MembersChange, NewMembers, Outcome, PlannedWorkChange, apply};
+
+use super::*;
+use crate::leadership::TermVotes;
+
+type Engine = LeaderEngine<&'static str>;
+type Actions = Vec<LeaderAction<&'static str>>;
+
+/// A group `g` with a primary and a replica, and a leader that sees both. The log may be ahead of what is applied here.
+struct FakeCluster {
+    log: State,
+    state: Arc<State>,
+    seen: BTreeMap<Address, Sighting>,
+    votes: TermVotes,
+    engine: Engine,
+    now: Instant,
+    /// How often the group was planned.
+    plans: u32,
+}
+
+fn address(host: u8) -> Address {
+    Address::new([10, 0, 0, host].into(), 6379).unwrap()
+}
+
+fn info(host: u8, replication: &str) -> Facts {
+    let text = format!(
+        "redis_version:7.0.15\r\nrun_id:{host:040}\r\nuptime_in_seconds:9\r\n{replication}master_replid:{:040}\r\n\
+         master_repl_offset:100\r\ndb0:keys=1,expires=0,avg_ttl=0\r\n",
+        7
+    );
+    parse_info(text.as_bytes()).unwrap()
+}
+
+impl FakeCluster {
+    fn new() -> Self {
+        let now = Instant(1_000_000);
+        let primary = "role:master\r\nslave0:ip=10.0.0.2,port=6379,state=online,offset=100,lag=0\r\n";
+        let replica = "role:slave\r\nmaster_host:10.0.0.1\r\nmaster_port:6379\r\nmaster_link_status:up\r\n\
+                       slave_repl_offset:100\r\nslave_priority:100\r\n";
+        let mut world = Self {
+            log: State::default(),
+            state: Arc::default(),
+            seen: BTreeMap::from([
+                (address(1), seen_up(info(1, primary), now)),
+                (address(2), seen_up(info(2, replica), now)),
+            ]),
+            votes: TermVotes::default(),
+            engine: Engine::new(now),
+            now,
+            plans: 0,
+        };
+        let nodes = BTreeMap::from([(1, Node::default())]);
+        world.commit(Command::Nodes { nodes });
+        let name = GroupName::new("g").unwrap();
+        world.commit(Command::Monitor {
+            host: None,
+            name,
+            primary: address(1),
+            quorum: 1,
+            settings: Vec::new(),
+        });
+        world.catch_up();
+        // The members are put on record first.
+        for _ in 0..10 {
+            let actions = world.turn();
+            world.commit_all(actions);
+            world.now = world.now.plus(10);
+        }
+        let group = world.group();
+        assert!(group.members[&address(2)].synced, "{group:?}");
+        world
+    }
+
+    fn group(&self) -> Arc<Group> {
+        self.state.group_named("g").unwrap().clone()
+    }
+
+    fn facts(&self, address: Address) -> Facts {
+        let facts = self.seen[&address].facts.as_deref();
+        facts.unwrap().clone()
+    }
+
+    fn commit(&mut self, command: Command) -> WriteReply {
+        let at = Timestamp(self.now.0);
+        let outcome = apply(&mut self.log, &Entry::new(command, at)).outcome;
+        let revision = self.log.revision();
+        WriteReply::Outcome { outcome, revision }
+    }
+
+    fn catch_up(&mut self) {
+        self.state = Arc::new(self.log.clone());
+        self.engine.log_moved(self.state.revision());
+    }
+
+    fn commit_all(&mut self, actions: Actions) {
+        for action in actions {
+            if let LeaderAction::Propose { group, command } = action {
+                let reply = self.commit(command);
+                self.catch_up();
+                let applied = self.state.revision();
+                self.engine.proposed(group.id, Ok(reply), applied, self.now);
+            }
+        }
+    }
+
+    /// Plans what is due.
+    fn turn(&mut self) -> Actions {
+        let now = self.now;
+        for id in self.engine.due(&self.state, self.votes.of(1), now) {
+            let Some(group) = self.engine.ready(id, &self.state, now) else {
+                continue;
+            };
+            let scene = Scene {
+                group: &group,
+                sightings: &self.seen,
+                tally: &self.votes.of(1).tally(&group.vote_key(), self.state.electorate(), now),
+                elsewhere: self.state.as_ref(),
+                node: 1,
+                times: Times::default(),
+            };
+            self.engine.plan(&group, &scene, now, |_| self.plans += 1);
+        }
+        self.engine.take_actions()
+    }
+
+    fn after(&mut self, ms: Age) -> Actions {
+        self.now = self.now.plus(ms);
+        self.turn()
+    }
+
+    /// An operator asks for a failover.
+    fn asked(&mut self) -> Actions {
+        let group = self.group().id;
+        self.engine
+            .failover(Some(group), FailoverOptions::default(), "operator");
+        self.turn()
+    }
+}
+
+fn proposed(actions: &[LeaderAction<&'static str>]) -> Option<Command> {
+    let mut commands = actions.iter().filter_map(|action| match action {
+        LeaderAction::Propose { command, .. } => Some(command.clone()),
+        _ => None,
+    });
+    commands.next()
+}
+
+fn answers(actions: Actions) -> Vec<(&'static str, Result<(), WriteError>)> {
+    let answers = actions.into_iter().filter_map(|action| match action {
+        LeaderAction::Answer { reply, result } => Some((reply, result.map(|_| ()))),
+        LeaderAction::Refuse { reply, why } => Some((reply, Err(why))),
+        _ => None,
+    });
+    answers.collect()
+}
+
+fn rejected(rejection: Rejection) -> Result<WriteReply, WriteError> {
+    let outcome = Outcome::Rejected(rejection);
+    Ok(WriteReply::Outcome { outcome, revision: 0 })
+}
+
+#[test]
+fn a_group_is_planned_again_when_its_proposal_is_applied_here() {
+    let mut world = FakeCluster::new();
+    let id = world.group().id;
+    let command = proposed(&world.asked()).unwrap();
+    assert!(matches!(command, Command::OpenFailover { .. }), "{command:?}");
+    let plans = world.plans;
+    world.engine.mark([id]);
+    world.turn();
+    assert_eq!(world.plans, plans, "the proposal is under way");
+    let reply = world.commit(command);
+    let applied = world.state.revision();
+    world.engine.proposed(id, Ok(reply), applied, world.now);
+    let told = answers(world.turn());
+    assert_eq!(told, [("operator", Ok(()))], "the first commit is the answer");
+    assert_eq!(world.plans, plans, "what it made is not known here yet");
+    world.catch_up();
+    world.turn();
+    assert_eq!(world.plans, plans + 1, "without waiting for the next scan");
+}
+
+#[test]
+fn a_request_outlives_a_proposal_that_came_too_late() {
+    let mut world = FakeCluster::new();
+    let id = world.group().id;
+    assert!(proposed(&world.asked()).is_some());
+    world.engine.proposed(id, rejected(Rejection::Moved), 0, world.now);
+    assert_eq!(world.turn(), []);
+    assert_eq!(world.engine.wake_at(world.now), world.now.plus(MOVED_PROPOSAL_MS));
+    let again = world.after(MOVED_PROPOSAL_MS);
+    assert!(
+        matches!(proposed(&again), Some(Command::OpenFailover { .. })),
+        "{again:?}"
+    );
+    world.engine.proposed(id, rejected(Rejection::InProgress), 0, world.now);
+    assert_eq!(answers(world.turn()), [("operator", Err(WriteError::InProgress))]);
+}
+
+#[test]
+fn a_group_rests_after_a_proposal_that_failed() {
+    let mut world = FakeCluster::new();
+    let id = world.group().id;
+    world.asked();
+    world.engine.proposed(id, Err(WriteError::Unknown), 0, world.now);
+    assert_eq!(answers(world.turn()), [("operator", Err(WriteError::Unknown))]);
+    world.engine.failover(Some(id), FailoverOptions::default(), "second");
+    assert_eq!(world.after(FAILED_PROPOSAL_MS - 1), []);
+    assert!(proposed(&world.after(1)).is_some());
+}
+
+#[test]
+fn a_request_is_refused_with_the_reason() {
+    let mut world = FakeCluster::new();
+    world.engine.failover(None, FailoverOptions::default(), "operator");
+    let unknown = [("operator", Err(WriteError::NoSuchGroup))];
+    assert_eq!(answers(world.turn()), unknown);
+    world.seen.remove(&address(2));
+    let refused = answers(world.asked());
+    assert!(
+        matches!(&refused[..], [(_, Err(WriteError::NoGoodReplica(reasons)))] if reasons.len() == 1),
+        "{refused:?}"
+    );
+    let name = GroupName::new("g").unwrap();
+    let group = world.group().id;
+    world
+        .engine
+        .failover(Some(group), FailoverOptions::default(), "operator");
+    world.commit(Command::Remove { name });
+    world.catch_up();
+    assert_eq!(answers(world.turn()), unknown, "removed meanwhile");
+    assert_eq!(world.engine.memory(group), None);
+}
+
+/// A failover is open, and the first order of it is under way: on which connection.
+fn ordering() -> (FakeCluster, ConnectionId) {
+    let mut world = FakeCluster::new();
+    let mut actions = world.asked();
+    for _ in 0..10 {
+        let ordered = actions.iter().find_map(|action| match action {
+            LeaderAction::Run {
+                id,
+                job: Job::Order { .. },
+            } => Some(*id),
+            _ => None,
+        });
+        if let Some(id) = ordered {
+            return (world, id);
+        }
+        for action in &actions {
+            let (id, news) = match action {
+                LeaderAction::Connect { id, .. } => (*id, News::Opened(Ok(world.facts(id.address)))),
+                LeaderAction::Run { id, .. } => (*id, News::Read(Ok(world.facts(id.address)))),
+                _ => continue,
+            };
+            world.engine.done(id, news, Owner::Leader, world.now);
+        }
+        world.commit_all(actions);
+        actions = world.after(SCAN_EVERY_MS);
+    }
+    panic!("no order goes out: {:?}", world.group().failover);
+}
+
+#[test]
+fn leadership_is_handed_over_when_no_order_is_under_way() {
+    let (mut world, id) = ordering();
+    world.engine.hand_over = HandOver::Wanted(2);
+    assert_eq!(world.engine.hand_over(world.now), None);
+    let answer = News::Answered(Err(OrderFault::LeaseLost));
+    world.engine.done(id, answer, Owner::Leader, world.now);
+    assert_eq!(world.engine.hand_over(world.now), Some(2));
+    assert_eq!(world.engine.hand_over(world.now), None, "once");
+    world.engine.take_actions();
+    world.engine.mark([id.group]);
+    assert_eq!(
+        world.after(SLEEP_MS_MAX),
+        [],
+        "nothing is planned until that is settled"
+    );
+    world.engine.leads_on();
+    assert_ne!(world.turn(), []);
+}
+
+#[test]
+fn an_order_of_a_removed_group_still_counts_and_its_connection_is_closed_after_it() {
+    let (mut world, id) = ordering();
+    let name = GroupName::new("g").unwrap();
+    let facts = world.facts(id.address);
+    world.commit(Command::Remove { name });
+    world.catch_up();
+    let close = LeaderAction::Close(id);
+    assert!(!world.after(SCAN_EVERY_MS).contains(&close));
+    assert!(world.engine.has_orders());
+    let answer = News::Answered(Ok(Some(facts)));
+    world.engine.done(id, answer, Owner::Leader, world.now);
+    assert!(world.turn().contains(&close));
+    assert!(!world.engine.has_orders());
+}
+
+#[test]
+fn at_the_end_of_leadership_an_operator_learns_whether_the_failover_was_proposed() {
+    let mut world = FakeCluster::new();
+    world.asked();
+    let group = world.group().id;
+    world.engine.failover(Some(group), FailoverOptions::default(), "second");
+    let answers: Vec<_> = world.engine.leave().collect();
+    assert_eq!(
+        answers,
+        [("second", WriteError::NoLeader), ("operator", WriteError::Unknown)]
+    );
+}
+
+/// The members of a group are planned also when nothing else is heard of it.
+#[test]
+fn an_instance_that_was_to_join_is_no_member_when_it_is_forgotten_at_once() {
+    let mut world = FakeCluster::new();
+    let group = world.group().id;
+    let copying = "role:master\r\nslave0:ip=10.0.0.2,port=6379,state=online,offset=100,lag=0\r\n\
+                   slave1:ip=10.0.0.3,port=6379,state=online,offset=100,lag=0\r\n";
+    let joining = Joining {
+        run_id: RunId::new("c"),
+        may_discard: false,
+        copies: false,
+    };
+    let wanted = NewMembers {
+        joining: BTreeMap::from([(address(3), joining)]),
+        ..NewMembers::default()
+    };
+    let forgotten = MembersChange::Forget { address: address(3) };
+    for change in [MembersChange::Want(wanted), MembersChange::Cancel, forgotten] {
+        let change = PlannedWorkChange::Members { group, change };
+        let reply = world.commit(Command::Planned { change });
+        assert!(
+            matches!(
+                reply,
+                WriteReply::Outcome {
+                    outcome: Outcome::Done { .. },
+                    ..
+                }
+            ),
+            "{reply:?}"
+        );
+        world.catch_up();
+        assert_eq!(world.after(SCAN_EVERY_MS), []);
+    }
+    let mut sees_copy_after = |ms| {
+        world.now = world.now.plus(ms);
+        world.seen.insert(address(1), seen_up(info(1, copying), world.now));
+        world.engine.mark([group]);
+        proposed(&world.turn())
+    };
+    assert_eq!(sees_copy_after(100), None, "the order that detaches it is on its way");
+    assert!(
+        matches!(sees_copy_after(5_000), Some(Command::Learn { .. })),
+        "somebody has attached it"
+    );
+}

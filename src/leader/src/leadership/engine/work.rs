@@ -1,0 +1,91 @@
+//! Planned work: asks for moves of primaries as an operator would, and commits what is reached.
+
+use std::sync::Arc;
+
+use cfgserver_failover::detection::AskError;
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Facts, GroupId, Instant, Times};
+use cfgserver_state::{Command, State};
+
+use super::{HandOver, LeaderEngine};
+use crate::leadership::LeaderAction;
+use crate::leadership::requests::FailoverRequest;
+use crate::messages::WriteReply;
+use crate::planned_work::{CleanOrder, Cleaned, Observed, PlannedStatus, PlannedStep};
+
+impl<R> LeaderEngine<R> {
+    /// Takes the next steps of planned work, if it is time to look. Call this before the groups that are due are planned: so
+    /// what it asks for is planned with the same state, or not at all.
+    pub fn plan_work(&mut self, state: &Arc<State>, seen: &dyn Observed, times: Times, now: Instant) -> bool {
+        self.requests.retain(|_, requests| {
+            requests.retain(|request| request.reply.is_some());
+            !requests.is_empty()
+        });
+        if self.hand_over != HandOver::No || state.only_watches() || !self.work.is_due(state, now) {
+            return false;
+        }
+        let (requests, proposing, awaited) = (&self.requests, &self.proposing, &self.awaited);
+        let is_busy =
+            |id: GroupId| requests.contains_key(&id) || proposing.contains_key(&id) || awaited.contains_key(&id);
+        let steps = self.work.look(state, seen, &is_busy, times, now);
+        for step in steps {
+            match step {
+                PlannedStep::Part { group, to, twin } => self.ask_for(group, true, to, Some(twin)),
+                PlannedStep::Move { group, to, write_loss } => {
+                    let coordinated = !write_loss && !defects::is_on(Mutation::PlannedMoveLosesWrites);
+                    self.ask_for(group, coordinated, to, None);
+                }
+                PlannedStep::Clean(order) => self.actions.push(LeaderAction::Clean(order)),
+                PlannedStep::Commit(command) => self.actions.push(LeaderAction::Commit(command)),
+                PlannedStep::Visit(visit) => self.actions.push(LeaderAction::Visit(visit)),
+                PlannedStep::Refresh(group) => self.actions.push(LeaderAction::RefreshInfo(group)),
+            }
+        }
+        true
+    }
+
+    fn ask_for(&mut self, group: GroupId, coordinated: bool, to: Address, twin: Option<Address>) {
+        let options = FailoverOptions {
+            coordinated,
+            to: Some(to),
+            twin,
+            old_data: false,
+        };
+        let request = FailoverRequest { options, reply: None };
+        self.requests.entry(group).or_default().push_back(request);
+        self.dirty.insert(group);
+    }
+
+    /// A part of the keys of a group was looked through, or not.
+    pub fn cleaned(&mut self, order: &CleanOrder, result: Result<Cleaned, String>, now: Instant) {
+        self.work.cleaned(order, result, now);
+    }
+
+    /// A visit to an instance that is no member is over: its INFO, or why there is none.
+    pub fn visited(&mut self, address: Address, result: Result<Facts, AskError>, now: Instant) {
+        self.work.visited(address, result, now);
+    }
+
+    /// An operator has resumed the planned work of a group.
+    pub fn resumed(&mut self, state: &State, group: GroupId) {
+        self.work.resumed(state, group);
+    }
+
+    /// Planned work that is left to do.
+    pub fn planned_status(&self, state: &State) -> PlannedStatus {
+        self.work.status(state)
+    }
+
+    /// A primary has moved: notes for how long its writes were held back.
+    pub(super) fn note_pause(&mut self, id: GroupId, command: &Command, reply: &WriteReply, now: Instant) {
+        let moves = matches!(
+            command,
+            Command::CompletePromotion { .. } | Command::CompleteSplit { .. }
+        );
+        let memory = self.memories.get(&id).filter(|_| moves && reply.is_done());
+        if let Some(since) = memory.and_then(|memory| memory.writes_held_since()) {
+            self.work.moved(id, now.since(since));
+        }
+    }
+}

@@ -1,0 +1,379 @@
+//! The order connections of a leader: one per instance that may need orders. One job at a time goes over each; what comes
+//! meanwhile waits behind it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use cfgserver_failover::planner::{LinkFault, OrderFault};
+use cfgserver_model::{Address, Age, Group, GroupId, Instant};
+
+use crate::leadership::{ConnectionId, Job, LeaderAction, News, Owner};
+
+/// A connection that nothing needs is closed after this long.
+const IDLE_MS: Age = 10_000;
+/// The same of a connection that the probe has lent: until it is back this node sees nothing of the instance.
+const BORROWED_IDLE_MS: Age = 100;
+
+#[derive(Debug, Default)]
+pub(super) struct OrderConnections {
+    slots: BTreeMap<(GroupId, Address), Slot>,
+    last_serial: u64,
+    /// Connections that were replaced while an order was under way on them.
+    replaced: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct Slot {
+    serial: u64,
+    /// The group when the connection was made, for its login.
+    group: Arc<Group>,
+    /// A job is under way, or the connection is being opened.
+    busy: bool,
+    owner: Owner,
+    /// What waits for the job that is under way.
+    queue: VecDeque<Job>,
+    used_at: Instant,
+    /// Orders that are under way or wait.
+    orders: u32,
+}
+
+impl Slot {
+    /// When it is closed unless it is used again. `None`: not before its group is at rest.
+    fn ends_at(&self, at_rest: bool) -> Option<Instant> {
+        match self.owner {
+            Owner::Probe if !self.busy => Some(self.used_at.plus(BORROWED_IDLE_MS)),
+            Owner::Probe | Owner::Leader => at_rest.then(|| self.used_at.plus(IDLE_MS)),
+        }
+    }
+
+    fn go_on<R>(&mut self, (group, address): (GroupId, Address), actions: &mut Vec<LeaderAction<R>>) {
+        if self.busy {
+            return;
+        }
+        if let Some(job) = self.queue.pop_front() {
+            self.busy = true;
+            let id = ConnectionId {
+                group,
+                address,
+                serial: self.serial,
+            };
+            actions.push(LeaderAction::Run { id, job });
+        }
+    }
+}
+
+impl OrderConnections {
+    pub(super) fn have_orders(&self) -> bool {
+        !self.replaced.is_empty() || self.slots.values().any(|slot| slot.orders > 0)
+    }
+
+    /// Forgets all connections. The driver has closed them, or will.
+    pub(super) fn clear(&mut self) {
+        self.slots.clear();
+        self.replaced.clear();
+    }
+
+    /// Opens a connection in place of an existing one. Returns whether an order waited on that one: it is dropped.
+    pub(super) fn open<R>(
+        &mut self,
+        group: &Arc<Group>,
+        address: Address,
+        now: Instant,
+        actions: &mut Vec<LeaderAction<R>>,
+    ) -> bool {
+        self.last_serial += 1;
+        let slot = Slot {
+            serial: self.last_serial,
+            group: group.clone(),
+            busy: true,
+            owner: Owner::Leader,
+            queue: VecDeque::new(),
+            used_at: now,
+            orders: 0,
+        };
+        let id = ConnectionId {
+            group: group.id,
+            address,
+            serial: slot.serial,
+        };
+        let before = self.slots.insert((group.id, address), slot);
+        let waiting = before
+            .iter()
+            .flat_map(|slot| &slot.queue)
+            .filter(|job| is_order(job))
+            .count();
+        if let Some(before) = before {
+            if !before.busy {
+                actions.push(LeaderAction::Close(ConnectionId {
+                    serial: before.serial,
+                    ..id
+                }));
+            } else if before.orders as usize > waiting {
+                self.replaced.insert(before.serial);
+            }
+        }
+        actions.push(LeaderAction::Connect {
+            id,
+            group: group.clone(),
+            may_borrow: group.failover.is_some(),
+        });
+        waiting > 0
+    }
+
+    /// Does a job on a connection, once what came before it is done. False: there is no connection.
+    pub(super) fn enqueue<R>(
+        &mut self,
+        place: (GroupId, Address),
+        job: Job,
+        actions: &mut Vec<LeaderAction<R>>,
+    ) -> bool {
+        let Some(slot) = self.slots.get_mut(&place) else {
+            return false;
+        };
+        slot.orders += u32::from(is_order(&job));
+        slot.queue.push_back(job);
+        slot.go_on(place, actions);
+        true
+    }
+
+    /// A job is done, or the connection was opened. What waited behind it goes on, or fails with it. All that has news for
+    /// the memory of the group.
+    pub(super) fn done<R>(
+        &mut self,
+        id: ConnectionId,
+        news: News,
+        owner: Owner,
+        now: Instant,
+        actions: &mut Vec<LeaderAction<R>>,
+    ) -> Vec<News> {
+        let place = (id.group, id.address);
+        let (usable, answered) = (news.keeps_connection(), matches!(news, News::Answered(_)));
+        let Some(slot) = self.slots.get_mut(&place).filter(|slot| slot.serial == id.serial) else {
+            // Replaced or closed meanwhile: only the fate of an order still matters.
+            self.replaced.remove(&id.serial);
+            if usable {
+                actions.push(LeaderAction::Close(id));
+            }
+            return answered.then_some(news).into_iter().collect();
+        };
+        (slot.used_at, slot.busy, slot.owner) = (now, false, owner);
+        slot.orders = slot.orders.saturating_sub(u32::from(answered));
+        if usable {
+            slot.go_on(place, actions);
+            return vec![news];
+        }
+        let waiting = self.slots.remove(&place).map(|slot| slot.queue).unwrap_or_default();
+        let lost = waiting.into_iter().map(|job| match job {
+            Job::Read => News::Read(Err(LinkFault::Failed)),
+            Job::Order { .. } => News::Answered(Err(OrderFault::Unknown)),
+        });
+        std::iter::once(news).chain(lost).collect()
+    }
+
+    /// Closes the connections of a group that were made with other settings than these, as soon as no order is on them.
+    pub(super) fn close_outdated<R>(&mut self, group: &Group, actions: &mut Vec<LeaderAction<R>>) -> Vec<Address> {
+        self.close(
+            group.id,
+            |_, slot| {
+                let (old, new) = (&slot.group.config, &group.config);
+                (old.access(), &old.renamed) != (new.access(), &new.renamed)
+            },
+            actions,
+        )
+    }
+
+    /// Closes the connections of a group, as soon as no order is on them.
+    pub(super) fn close_all_of<R>(&mut self, group: GroupId, actions: &mut Vec<LeaderAction<R>>) {
+        self.close(group, |_, _| true, actions);
+    }
+
+    /// Closes the connections of a group that are not `wanted` any more or were not used for long.
+    pub(super) fn close_idle<R>(
+        &mut self,
+        group: GroupId,
+        at_rest: bool,
+        now: Instant,
+        wanted: impl Fn(Address) -> bool,
+        actions: &mut Vec<LeaderAction<R>>,
+    ) -> Vec<Address> {
+        let ended = |slot: &Slot| slot.ends_at(at_rest).is_some_and(|at| at <= now);
+        self.close(group, |address, slot| !wanted(address) || ended(slot), actions)
+    }
+
+    /// When [`close_idle`](Self::close_idle) closes the next connection of a group unless that is used again.
+    pub(super) fn next_end(&self, group: GroupId, at_rest: bool) -> Option<Instant> {
+        let idle = self.of(group).filter(|(_, slot)| slot.orders == 0);
+        idle.filter_map(|(_, slot)| slot.ends_at(at_rest)).min()
+    }
+
+    fn of(&self, group: GroupId) -> impl Iterator<Item = (Address, &Slot)> {
+        let slots = self.slots.range((group, Address::MIN)..);
+        let own = slots.take_while(move |((id, _), _)| *id == group);
+        own.map(|((_, address), slot)| (*address, slot))
+    }
+
+    fn close<R>(
+        &mut self,
+        group: GroupId,
+        which: impl Fn(Address, &Slot) -> bool,
+        actions: &mut Vec<LeaderAction<R>>,
+    ) -> Vec<Address> {
+        let without_orders = self.of(group).filter(|(_, slot)| slot.orders == 0);
+        let closing = without_orders.filter(|(address, slot)| which(*address, slot));
+        let closing: Vec<Address> = closing.map(|(address, _)| address).collect();
+        for address in &closing {
+            // What is being read or opened is closed when that is done.
+            if let Some(slot) = self.slots.remove(&(group, *address)).filter(|slot| !slot.busy) {
+                actions.push(LeaderAction::Close(ConnectionId {
+                    group,
+                    address: *address,
+                    serial: slot.serial,
+                }));
+            }
+        }
+        closing
+    }
+}
+
+fn is_order(job: &Job) -> bool {
+    matches!(job, Job::Order { .. })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_failover::detection::parse_info;
+    use cfgserver_failover::planner::Order;
+    use cfgserver_model::{Facts, GroupName, RunId, Setting, Timestamp};
+    use cfgserver_state::{Command, Entry, State, apply};
+
+    use super::*;
+
+    type Actions = Vec<LeaderAction<()>>;
+
+    const NOW: Instant = Instant(1_000);
+
+    fn group(settings: Vec<Setting>) -> Arc<Group> {
+        let mut state = State::default();
+        let command = Command::Monitor {
+            host: None,
+            name: GroupName::new("g").unwrap(),
+            primary: address(),
+            quorum: 1,
+            settings,
+        };
+        let at = Timestamp(1);
+        apply(&mut state, &Entry::new(command, at));
+        state.group_named("g").unwrap().clone()
+    }
+
+    fn address() -> Address {
+        Address::new([10, 0, 0, 1].into(), 6379).unwrap()
+    }
+
+    fn facts() -> Facts {
+        parse_info(b"run_id:a\r\nrole:master\r\n").unwrap()
+    }
+
+    fn order() -> Job {
+        Job::Order {
+            run_id: RunId::new("a"),
+            order: Order::Promote,
+        }
+    }
+
+    fn opened(group: &Arc<Group>, owner: Owner) -> (OrderConnections, ConnectionId) {
+        let (mut connections, mut actions) = (OrderConnections::default(), Actions::new());
+        assert!(!connections.open(group, address(), NOW, &mut actions));
+        let Some(LeaderAction::Connect { id, .. }) = actions.pop() else {
+            panic!("it is not opened");
+        };
+        connections.done(id, News::Opened(Ok(facts())), owner, NOW, &mut actions);
+        assert_eq!(actions, []);
+        (connections, id)
+    }
+
+    #[test]
+    fn jobs_on_a_connection_are_done_one_after_the_other() {
+        let group = group(Vec::new());
+        let (mut connections, id) = opened(&group, Owner::Leader);
+        let (place, mut actions) = ((group.id, address()), Actions::new());
+        assert!(connections.enqueue(place, Job::Read, &mut actions));
+        assert!(connections.enqueue(place, order(), &mut actions));
+        assert_eq!(actions, [LeaderAction::Run { id, job: Job::Read }]);
+        actions.clear();
+        connections.done(id, News::Read(Ok(facts())), Owner::Leader, NOW, &mut actions);
+        assert_eq!(actions, [LeaderAction::Run { id, job: order() }]);
+        assert!(connections.have_orders());
+    }
+
+    #[test]
+    fn what_waits_behind_a_job_fails_with_the_connection() {
+        let group = group(Vec::new());
+        let (mut connections, id) = opened(&group, Owner::Leader);
+        let (place, mut actions) = ((group.id, address()), Actions::new());
+        connections.enqueue(place, Job::Read, &mut actions);
+        connections.enqueue(place, order(), &mut actions);
+        let news = connections.done(id, News::Read(Err(LinkFault::Failed)), Owner::Leader, NOW, &mut actions);
+        let lost = News::Answered(Err(OrderFault::Unknown));
+        assert_eq!(news, [News::Read(Err(LinkFault::Failed)), lost]);
+        assert!(!connections.have_orders());
+        assert!(
+            !connections.enqueue(place, order(), &mut actions),
+            "there is no connection"
+        );
+    }
+
+    /// Leadership must not be handed over while an order may still land.
+    #[test]
+    fn an_order_on_a_connection_that_was_replaced_still_counts() {
+        let group = group(Vec::new());
+        let (mut connections, id) = opened(&group, Owner::Leader);
+        let mut actions = Actions::new();
+        connections.enqueue((group.id, address()), order(), &mut actions);
+        assert!(!connections.open(&group, address(), NOW, &mut actions), "none waited");
+        assert!(connections.have_orders());
+        actions.clear();
+        let answer = News::Answered(Ok(Some(facts())));
+        assert_eq!(
+            connections.done(id, answer.clone(), Owner::Leader, NOW, &mut actions),
+            [answer]
+        );
+        assert_eq!(actions, [LeaderAction::Close(id)]);
+        assert!(!connections.have_orders());
+    }
+
+    #[test]
+    fn a_connection_is_closed_when_its_group_is_at_rest_and_a_borrowed_one_at_once() {
+        let group = group(Vec::new());
+        let closes = |owner, at_rest, ms| {
+            let (mut connections, _) = opened(&group, owner);
+            let (now, mut actions) = (NOW.plus(ms), Actions::new());
+            let closed = connections.close_idle(group.id, at_rest, now, |_| true, &mut actions);
+            !closed.is_empty()
+        };
+        let (at_rest, busy) = (true, false);
+        assert!(closes(Owner::Leader, at_rest, IDLE_MS));
+        assert!(!closes(Owner::Leader, at_rest, IDLE_MS - 1));
+        assert!(!closes(Owner::Leader, busy, IDLE_MS));
+        assert!(closes(Owner::Probe, busy, BORROWED_IDLE_MS));
+        assert!(!closes(Owner::Probe, at_rest, BORROWED_IDLE_MS - 1));
+        let (connections, _) = opened(&group, Owner::Leader);
+        assert_eq!(connections.next_end(group.id, at_rest), Some(NOW.plus(IDLE_MS)));
+        assert_eq!(connections.next_end(group.id, busy), None);
+    }
+
+    #[test]
+    fn a_connection_with_another_login_is_closed_when_no_order_is_on_it() {
+        let group = group(Vec::new());
+        let changed = self::group(vec![Setting::AuthUser("other".to_owned())]);
+        let (mut connections, id) = opened(&group, Owner::Leader);
+        let mut actions = Actions::new();
+        assert_eq!(connections.close_outdated(&group, &mut actions), []);
+        connections.enqueue((group.id, address()), order(), &mut actions);
+        assert_eq!(connections.close_outdated(&changed, &mut actions), []);
+        connections.done(id, News::Answered(Ok(Some(facts()))), Owner::Leader, NOW, &mut actions);
+        assert_eq!(connections.close_outdated(&changed, &mut actions), [address()]);
+        assert_eq!(actions.pop(), Some(LeaderAction::Close(id)));
+    }
+}

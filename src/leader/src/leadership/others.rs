@@ -1,0 +1,193 @@
+//! Whose connections an instance has: those of this cluster, of its earlier and later generations, and of other clusters.
+//!
+//! Each node names its connections. So a cluster that was restored from a backup finds out that the nodes of the former one still
+//! act, and those learn that they are replaced. Released versions name no cluster: their nodes are known by their ids.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cfgserver_model::resp::ClientLine;
+use cfgserver_model::{OwnCluster, Side, Term};
+
+/// A node sends requests every few seconds. One that has sent none for so long is gone: its host may have died without closing
+/// its connections.
+const GONE_S: u64 = 60;
+/// Hosts that a text names.
+const NAMED_MAX: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeConnection<'a> {
+    /// Its id on the instance.
+    pub id: u64,
+    /// The name between `cfgserver-` and its last word.
+    pub place: &'a str,
+    /// The term of the leader that gives orders on it; `None`: it gives none.
+    pub term: Option<Term>,
+    host: &'a str,
+    side: Option<Side>,
+    idle_s: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Whose {
+    /// A node of this cluster.
+    Own,
+    /// A node of an earlier generation.
+    Earlier,
+    /// A node of a later generation.
+    Later,
+    /// A node of another cluster, or of a released version that this cluster does not know.
+    Other,
+}
+
+impl<'a> NodeConnection<'a> {
+    /// The connections of nodes in CLIENT LIST.
+    pub fn all(list: &'a [u8]) -> impl Iterator<Item = Self> {
+        ClientLine::all(list).filter_map(Self::read)
+    }
+
+    fn read(line: ClientLine<'a>) -> Option<Self> {
+        let name = line.field("name")?.strip_prefix("cfgserver-")?;
+        let (place, term) = match name.split_once("-leader-") {
+            Some((place, term)) => (place, Some(term.parse().ok()?)),
+            None => (name.strip_suffix("-probe")?, None),
+        };
+        Some(Self {
+            id: line.field("id")?.parse().ok()?,
+            place,
+            term,
+            host: line.field("addr").unwrap_or_default(),
+            side: place.split('/').skip(1).find_map(Side::parse),
+            idle_s: line.field("idle").and_then(|idle| idle.parse().ok()).unwrap_or(0),
+        })
+    }
+
+    /// The beginning of the id of the node.
+    pub fn node(&self) -> &'a str {
+        self.place.split_once('/').map_or(self.place, |(node, _)| node)
+    }
+
+    pub fn whose(&self, own: &OwnCluster) -> Whose {
+        match &self.side {
+            Some(side) if side.cluster != own.side.cluster => Whose::Other,
+            Some(side) if side.generation < own.side.generation => Whose::Earlier,
+            Some(side) if side.generation > own.side.generation => Whose::Later,
+            Some(_) => Whose::Own,
+            None if own.nodes.contains(self.node()) => Whose::Own,
+            // Nodes of released versions cannot join a later generation.
+            None if own.side.generation > 0 => Whose::Earlier,
+            None => Whose::Other,
+        }
+    }
+
+    /// Whether its cluster gives orders, as far as its name shows.
+    fn acts(&self) -> bool {
+        self.side.as_ref().is_none_or(|side| side.acts) && self.idle_s < GONE_S
+    }
+}
+
+/// Nodes of other clusters that act on instances.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Others {
+    hosts: BTreeSet<String>,
+    /// Hosts of a later generation of this cluster, and the latest one.
+    later: BTreeSet<String>,
+    generation: u64,
+}
+
+impl Others {
+    /// Those that CLIENT LIST shows.
+    pub fn in_list(list: &[u8], own: &OwnCluster) -> Self {
+        let mut found = Self::default();
+        for link in NodeConnection::all(list).filter(NodeConnection::acts) {
+            let host = link.host.parse::<SocketAddr>();
+            let host = host.map_or_else(|_| link.host.to_owned(), |place| place.ip().to_canonical().to_string());
+            match link.whose(own) {
+                Whose::Own => continue,
+                Whose::Later => {
+                    found.later.insert(host.clone());
+                    let generation = link.side.map_or(0, |side| side.generation);
+                    found.generation = found.generation.max(generation);
+                }
+                Whose::Earlier | Whose::Other => {}
+            }
+            found.hosts.insert(host);
+        }
+        found
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.hosts.is_empty()
+    }
+
+    pub fn text(&self) -> Arc<str> {
+        text(&self.hosts)
+    }
+
+    /// Where nodes of a later generation of this cluster are, and that generation.
+    pub fn later(&self) -> Option<(Arc<str>, u64)> {
+        (!self.later.is_empty()).then(|| (text(&self.later), self.generation))
+    }
+}
+
+fn text(hosts: &BTreeSet<String>) -> Arc<str> {
+    let named: Vec<&str> = hosts.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let named = named.join(", ");
+    match hosts.len().saturating_sub(NAMED_MAX) {
+        0 => named.into(),
+        more => format!("{named} and {more} more").into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn own(generation: u64) -> OwnCluster {
+        OwnCluster {
+            side: Side {
+                cluster: "c1".into(),
+                generation,
+                acts: true,
+            },
+            nodes: BTreeSet::from(["aaaaaaaa".into()]),
+            may_close: true,
+        }
+    }
+
+    fn found(list: &str, generation: u64) -> (String, Option<u64>) {
+        let others = Others::in_list(list.as_bytes(), &own(generation));
+        (
+            others.text().to_string(),
+            others.later().map(|(_, generation)| generation),
+        )
+    }
+
+    #[test]
+    fn nodes_of_released_versions_are_known_by_their_ids() {
+        let list = "id=3 addr=10.0.0.1:5 name=cfgserver-aaaaaaaa-probe idle=0\n\
+                    id=4 addr=10.0.0.2:5 name=cfgserver-bbbbbbbb-probe idle=0\n\
+                    id=5 addr=10.0.0.3:5 name=cfgserver-cccccccc/10.0.0.9:6379-leader-7 idle=2\n\
+                    id=6 addr=10.0.0.4:5 name=sentinel-cccccccc-cmd idle=0\n";
+        assert_eq!(found(list, 0), ("10.0.0.2, 10.0.0.3".to_owned(), None));
+    }
+
+    #[test]
+    fn only_clusters_that_act_count_and_a_later_generation_is_known_as_such() {
+        let of = |side: &str| format!("id=3 addr=10.0.0.1:5 name=cfgserver-dddddddd/{side}-probe idle=0\n");
+        let (none, one) = ((String::new(), None), |later| ("10.0.0.1".to_owned(), later));
+        assert_eq!(found(&of("c1.5"), 5), none, "a new node of this cluster");
+        assert_eq!(found(&of("c1.4"), 5), one(None));
+        assert_eq!(found(&of("c1.6"), 5), one(Some(6)));
+        assert_eq!(found(&of("c2.6"), 5), one(None), "another cluster");
+        assert_eq!(found(&of("c1.6.watches"), 5), none);
+    }
+
+    #[test]
+    fn a_node_whose_host_died_is_gone_before_its_connections_are() {
+        let idle = |idle_s: u64| format!("id=3 addr=10.0.0.2:5 name=cfgserver-bbbbbbbb-probe idle={idle_s}\n");
+        assert_ne!(found(&idle(GONE_S - 1), 0).0, "");
+        assert_eq!(found(&idle(GONE_S), 0).0, "");
+    }
+}

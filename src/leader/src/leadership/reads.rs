@@ -1,0 +1,333 @@
+//! Which replicas may serve reads: the leader looks now and then, and commits what has changed.
+//!
+//! ```text
+//! fitness of each replica, what is committed, operators' decisions -> look -> the groups that change
+//! ```
+//!
+//! A replica that is unfit loses its reads at once, and gets them back when it has been fit for a while: a set that changes
+//! all the time would restart proxies all the time. What does not live here: when a replica is fit (`cfgserver_model::pools`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::pools::{Fitness, Pool, PoolName, fitness};
+use cfgserver_model::{Address, GroupId, GroupName, Instant, Sighting, Timestamp};
+use cfgserver_state::State;
+
+/// What one leadership remembers of replicas that wait for their reads. The next leader begins to wait anew.
+#[derive(Debug, Default)]
+pub struct ReadWatch {
+    /// Since when each has been fit.
+    fit_since: BTreeMap<PoolName, BTreeMap<Address, Instant>>,
+}
+
+/// Which spare replica is taken first; then the one that is fewer bytes behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// It is fit, but not for long.
+    Fit,
+    /// It serves reads now.
+    Serving,
+    /// It is unfit, and serves none.
+    Unfit,
+}
+
+/// What becomes of a replica.
+enum Place {
+    /// It serves reads.
+    In,
+    /// It serves none.
+    Out,
+    /// It serves them if there are too few others; the lowest rank first.
+    Spare(Rank, u64),
+}
+
+impl ReadWatch {
+    /// The groups of a pool whose replicas change, with those that may serve reads from now on.
+    pub fn look(
+        &mut self,
+        state: &State,
+        pool: &Pool,
+        sightings: impl Fn(GroupId) -> BTreeMap<Address, Sighting>,
+        wall: Timestamp,
+        now: Instant,
+    ) -> BTreeMap<GroupName, BTreeSet<Address>> {
+        let known_since = self.fit_since.remove(&pool.name).unwrap_or_default();
+        let mut fit_since = BTreeMap::new();
+        let mut changes = BTreeMap::new();
+        let rules = &pool.config.reads;
+        let names: BTreeSet<&GroupName> = pool.config.servers.iter().map(|server| &server.group).collect();
+        let groups = names.into_iter().filter_map(|name| state.group_named(name.as_str()));
+        'groups: for group in groups {
+            let (committed, seen) = (pool.readable.of(&group.name), sightings(group.id));
+            let (mut serving, mut spares) = (BTreeSet::new(), BTreeSet::new());
+            for (address, member) in group.replicas() {
+                let decided = member.reads.as_ref().filter(|reads| reads.holds(wall));
+                let serves = committed.is_some_and(|committed| committed.contains(address));
+                let place = match (
+                    decided.map(|reads| reads.serves),
+                    fitness(group, *address, rules, &seen),
+                ) {
+                    (Some(false), _) | (_, Fitness::Useless(_)) => Place::Out,
+                    (Some(true), _) => Place::In,
+                    // The first look waits until all can be judged.
+                    (None, Fitness::Unknown) if committed.is_none() => continue 'groups,
+                    (None, Fitness::Fit) if serves || committed.is_none() => Place::In,
+                    (None, Fitness::Fit) => {
+                        let since = known_since.get(address).copied().unwrap_or(now);
+                        fit_since.insert(*address, since);
+                        if now.since(since) >= rules.read_return_after_seconds.saturating_mul(1_000) {
+                            Place::In
+                        } else {
+                            Place::Spare(Rank::Fit, 0)
+                        }
+                    }
+                    (None, Fitness::Unknown) if serves => Place::In,
+                    (None, Fitness::Unknown) => Place::Out,
+                    (None, Fitness::Behind(bytes)) => {
+                        let rank = if serves { Rank::Serving } else { Rank::Unfit };
+                        Place::Spare(rank, bytes.unwrap_or(u64::MAX))
+                    }
+                };
+                match place {
+                    Place::In => _ = serving.insert(*address),
+                    Place::Spare(rank, behind) => _ = spares.insert((rank, behind, *address)),
+                    Place::Out => {}
+                }
+            }
+            let missing = (rules.min_replicas_to_read as usize).saturating_sub(serving.len());
+            serving.extend(spares.into_iter().take(missing).map(|(.., address)| address));
+            if committed != Some(&serving) {
+                changes.insert(group.name.clone(), serving);
+            }
+        }
+        if !fit_since.is_empty() {
+            self.fit_since.insert(pool.name.clone(), fit_since);
+        }
+        changes
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use cfgserver_model::pools::{PoolConfig, PoolServer, ServerName};
+    use cfgserver_model::ring::Rules;
+    use cfgserver_model::testing::{ADDRESSES, facts, group, member};
+    use cfgserver_model::{Facts, ReadOverride, ReplicaLine, Role, Verdict};
+    use cfgserver_state::{Command, Entry, FleetChange, NewGroup, PoolChange, apply};
+
+    use super::*;
+
+    const PRIMARY: Address = ADDRESSES[0];
+    const FIRST: Address = ADDRESSES[1];
+    const SECOND: Address = ADDRESSES[2];
+    const RETURN_MS: u64 = 30_000;
+
+    /// A group with two replicas in a pool, and what the leader sees of them.
+    struct Watched {
+        state: State,
+        watch: ReadWatch,
+        seen: BTreeMap<Address, Sighting>,
+        now: u64,
+    }
+
+    fn up(facts: Facts) -> Sighting {
+        Sighting {
+            verdict: Verdict::Up,
+            facts: Some(Arc::new(facts)),
+            ..Sighting::default()
+        }
+    }
+
+    impl Watched {
+        fn new() -> Self {
+            let name = group().name;
+            let pool = PoolName::new("p").unwrap();
+            let server = PoolServer {
+                name: ServerName::new("server1").unwrap(),
+                weight: 1,
+                group: name.clone(),
+            };
+            let mut config = PoolConfig::new(Rules::default(), vec![server]);
+            config.reads.read_replicas = true;
+            let new = NewGroup {
+                primary: PRIMARY,
+                instances: ADDRESSES.map(|address| (address, None)).into(),
+                quorum: 1,
+                own: Default::default(),
+            };
+            let config = Some(Arc::new(config));
+            let change = Box::new(FleetChange {
+                groups: BTreeMap::from([(name, new)]),
+                pools: BTreeMap::from([(pool, PoolChange { on: 0, config })]),
+                ..FleetChange::default()
+            });
+            let mut watched = Self {
+                state: State::default(),
+                watch: ReadWatch::default(),
+                seen: BTreeMap::from([
+                    (FIRST, up(facts("b", Role::Replica))),
+                    (SECOND, up(facts("c", Role::Replica))),
+                ]),
+                now: 1_000,
+            };
+            watched.primary_has(100, 100);
+            watched.apply(Command::ApplyFleet { change });
+            let group = watched.state.groups().next().unwrap().clone();
+            let members = ["a", "b", "c"].map(member);
+            let members = ADDRESSES.into_iter().zip(members).collect();
+            let (group, on) = (group.id, group.version);
+            watched.apply(Command::Learn { group, on, members });
+            watched
+        }
+
+        fn apply(&mut self, command: Command) {
+            let at = Timestamp(self.now);
+            let applied = apply(&mut self.state, &Entry::new(command, at));
+            assert!(
+                !matches!(applied.outcome, cfgserver_state::Outcome::Rejected(_)),
+                "{applied:?}"
+            );
+        }
+
+        /// How much the primary knows that each replica has, of 100 MB.
+        fn primary_has(&mut self, first_mb: u64, second_mb: u64) {
+            let line = |(address, mb): (Address, u64)| ReplicaLine {
+                address,
+                offset: mb << 20,
+            };
+            let mut primary = facts("a", Role::Primary);
+            primary.primary_offset = 100 << 20;
+            primary.replicas = [(FIRST, first_mb), (SECOND, second_mb)].map(line).into();
+            self.seen.insert(PRIMARY, up(primary));
+        }
+
+        fn dies(&mut self, address: Address) {
+            let since = Instant(self.now);
+            self.seen.get_mut(&address).unwrap().verdict = Verdict::Down { since };
+        }
+
+        /// Looks, commits, and shows which replicas may serve reads.
+        fn look(&mut self) -> Vec<Address> {
+            let pool = self.state.pools().next().unwrap().clone();
+            let (wall, now) = (Timestamp(self.now), Instant(self.now));
+            let changes = self.watch.look(&self.state, &pool, |_| self.seen.clone(), wall, now);
+            if !changes.is_empty() {
+                let pools = BTreeMap::from([(pool.name.clone(), changes)]);
+                self.apply(Command::SetReadable { pools });
+            }
+            let pool = self.state.pools().next().unwrap();
+            let group = self.state.groups().next().unwrap();
+            pool.readable.of(&group.name).into_iter().flatten().copied().collect()
+        }
+
+        fn version(&self) -> (u64, u64) {
+            let pool = self.state.pools().next().unwrap();
+            (pool.version, pool.readable.version)
+        }
+    }
+
+    #[test]
+    fn a_replica_that_lags_loses_its_reads_at_once_and_gets_them_back_after_a_while() {
+        let mut watched = Watched::new();
+        assert_eq!(watched.look(), [FIRST, SECOND], "both are fit at the first look");
+        let (topology, reads) = watched.version();
+        assert_eq!(watched.look(), [FIRST, SECOND]);
+        assert_eq!(watched.version(), (topology, reads), "nothing has changed");
+        watched.primary_has(80, 100);
+        assert_eq!(watched.look(), [SECOND]);
+        assert!(watched.version().1 > reads && watched.version().0 == topology);
+        watched.primary_has(95, 100);
+        assert_eq!(watched.look(), [SECOND], "fit, but not for long");
+        watched.now += RETURN_MS - 1;
+        assert_eq!(watched.look(), [SECOND]);
+        watched.now += 1;
+        assert_eq!(watched.look(), [FIRST, SECOND]);
+    }
+
+    #[test]
+    fn the_last_replicas_keep_their_reads_unless_they_are_dead() {
+        let mut watched = Watched::new();
+        watched.look();
+        watched.primary_has(80, 70);
+        assert_eq!(watched.look(), [FIRST], "the one that is less behind");
+        watched.primary_has(70, 80);
+        assert_eq!(watched.look(), [FIRST], "it stays, as long as both are unfit");
+        watched.dies(FIRST);
+        assert_eq!(watched.look(), [SECOND]);
+        watched.dies(SECOND);
+        assert_eq!(watched.look(), []);
+    }
+
+    #[test]
+    fn a_replica_that_waits_for_its_reads_gets_them_early_when_there_are_too_few_others() {
+        let mut watched = Watched::new();
+        watched.look();
+        watched.primary_has(100, 70);
+        watched.look();
+        watched.primary_has(100, 100);
+        assert_eq!(watched.look(), [FIRST]);
+        watched.dies(FIRST);
+        assert_eq!(watched.look(), [SECOND]);
+    }
+
+    #[test]
+    fn without_its_primary_a_replica_is_not_judged_by_its_age() {
+        let mut watched = Watched::new();
+        watched.look();
+        watched.dies(PRIMARY);
+        let mut cut_off = facts("b", Role::Replica);
+        cut_off.primary_link_up = false;
+        watched.seen.insert(FIRST, up(cut_off));
+        assert_eq!(watched.look(), [FIRST, SECOND]);
+        watched.seen.clear();
+        assert_eq!(watched.look(), [FIRST, SECOND], "a new leader has seen nothing yet");
+    }
+
+    #[test]
+    fn an_operator_overrides_what_is_found_for_a_while() {
+        let mut watched = Watched::new();
+        watched.look();
+        let decide = |watched: &mut Watched, address, serves| {
+            let reads = Some(ReadOverride {
+                serves,
+                until: Some(Timestamp(watched.now + 5_000)),
+                reason: "tried".into(),
+            });
+            let name = group().name;
+            watched.apply(Command::OverrideReads { name, address, reads });
+        };
+        decide(&mut watched, FIRST, false);
+        assert_eq!(watched.look(), [SECOND]);
+        decide(&mut watched, SECOND, false);
+        assert_eq!(watched.look(), [], "also the last one");
+        decide(&mut watched, SECOND, true);
+        watched.primary_has(100, 10);
+        assert_eq!(watched.look(), [SECOND], "however far it is behind");
+        watched.now += 5_000;
+        assert_eq!(watched.look(), [FIRST], "the decisions are over");
+    }
+
+    #[test]
+    fn a_promoted_replica_serves_no_reads_from_the_entry_on_that_promotes_it() {
+        let mut watched = Watched::new();
+        watched.look();
+        let group = watched.state.groups().next().unwrap().clone();
+        let proof = cfgserver_state::SwitchProof {
+            run_id: cfgserver_model::RunId::new("b"),
+            lineage: None,
+            fork: None,
+        };
+        watched.apply(Command::Adopt {
+            group: group.id,
+            on: group.version,
+            primary: FIRST,
+            proof,
+        });
+        let pool = watched.state.pools().next().unwrap();
+        assert_eq!(pool.readable.of(&group.name), Some(&BTreeSet::from([SECOND])));
+        assert_eq!(pool.readable.version, pool.version);
+    }
+}

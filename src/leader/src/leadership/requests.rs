@@ -1,0 +1,59 @@
+//! Operators' requests that wait for a failover, and the errors with which they are refused.
+
+use std::sync::Arc;
+
+use cfgserver_failover::planner::{FailoverOptions, FailoverRefusal};
+use cfgserver_model::Address;
+use cfgserver_state::Rejection;
+
+use crate::messages::{WriteError, WriteReply};
+
+/// SENTINEL FAILOVER: answered with its first commit.
+#[derive(Debug)]
+pub(super) struct FailoverRequest<R> {
+    pub(super) options: FailoverOptions,
+    /// The way back to the operator; `None`: planned work asks for it.
+    pub(super) reply: Option<R>,
+}
+
+/// The reply to the operator after the first commit. `None`: the group moved on, the failover is planned again.
+pub(super) fn answer(result: Result<WriteReply, WriteError>) -> Option<Result<WriteReply, WriteError>> {
+    match result.as_ref().ok().and_then(WriteReply::rejection) {
+        None => Some(result),
+        Some(Rejection::Moved) => None,
+        Some(Rejection::InProgress) => Some(Err(WriteError::InProgress)),
+        Some(Rejection::NoSuchGroup) => Some(Err(WriteError::NoSuchGroup)),
+        Some(other) => Some(Err(WriteError::Refused(other.to_string()))),
+    }
+}
+
+/// Why planned work is refused, for people.
+pub(super) fn in_words(why: &WriteError) -> String {
+    match why {
+        WriteError::NoGoodReplica(reasons) => {
+            let each: Vec<String> = reasons
+                .iter()
+                .map(|(address, why)| format!("{address} {why}"))
+                .collect();
+            each.join("; ")
+        }
+        WriteError::NoGoodPrimary(why) if why.is_empty() => "Redis before 6.2 cannot hold writes back".to_owned(),
+        WriteError::NoGoodPrimary(why) => format!("the primary cannot step down: {why}"),
+        other => other.to_string(),
+    }
+}
+
+pub(super) fn refused(refusal: FailoverRefusal) -> WriteError {
+    match refusal {
+        FailoverRefusal::InProgress => WriteError::InProgress,
+        FailoverRefusal::Observing => WriteError::Refused("the group is in mode observe".to_owned()),
+        FailoverRefusal::NoGoodReplica(reasons) => {
+            let text = |(address, why): (Address, Arc<str>)| (address.to_string(), why.to_string());
+            WriteError::NoGoodReplica(reasons.into_iter().map(text).collect())
+        }
+        FailoverRefusal::OldPrimary => WriteError::NoGoodPrimary(String::new()),
+        FailoverRefusal::NoGoodPrimary(why) => WriteError::NoGoodPrimary(why.to_owned()),
+        FailoverRefusal::NoSuchReplica => WriteError::Refused("No such replica with that address".to_owned()),
+        FailoverRefusal::IsPrimary => WriteError::Refused("That instance is the primary already".to_owned()),
+    }
+}

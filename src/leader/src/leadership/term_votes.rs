@@ -1,0 +1,56 @@
+//! The votes that the leader of one term has received.
+
+use cfgserver_failover::detection::VoteTable;
+use cfgserver_model::{Age, Term};
+
+/// A node's votes no longer count when it has not refreshed them for this long.
+const VOTES_EXPIRE_MS: Age = 1_500;
+
+/// The votes that the leader of one term has received. A new term begins with none.
+#[derive(Debug)]
+pub struct TermVotes {
+    term: Term,
+    votes: VoteTable,
+}
+
+impl Default for TermVotes {
+    fn default() -> Self {
+        Self {
+            term: 0,
+            votes: VoteTable::new(VOTES_EXPIRE_MS),
+        }
+    }
+}
+
+impl TermVotes {
+    /// The votes for the leader of this term. Those of another term are dropped.
+    pub fn of(&mut self, term: Term) -> &mut VoteTable {
+        if self.term != term {
+            self.term = term;
+            self.votes.clear();
+        }
+        &mut self.votes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_failover::detection::VoteReport;
+    use cfgserver_model::Instant;
+
+    use super::*;
+
+    #[test]
+    fn a_new_term_begins_without_votes() {
+        let mut votes = TermVotes::default();
+        let report = VoteReport {
+            sequence: 1,
+            whole: true,
+            votes: Vec::new(),
+        };
+        let now = Instant(0);
+        votes.of(1).receive(2, &report, now);
+        assert!(votes.of(1).next_expiry(now).is_some());
+        assert!(votes.of(2).next_expiry(now).is_none());
+    }
+}

@@ -1,0 +1,18 @@
+//! What the Raft leader does for the whole fleet.
+//!
+//! - [`leadership`]: runs the failover planner for all groups
+//! - [`planned_work`], [`rollout`]: drains, splits, membership changes, and the roll-out of Redis settings
+//! - [`fleet`]: compares a fleet file with the live fleet
+//! - [`conversations`]: the exchanges with Redis instances, step by step
+//! - [`messages`]: the requests and replies between the API, the leader and consensus
+//!
+//! Pure code: no clock, socket, disk, task or random number. All input and output goes through traits that the node
+//! and the simulators implement.
+#![warn(clippy::float_arithmetic)] // rounding may differ between machines
+
+pub mod conversations;
+pub mod fleet;
+pub mod leadership;
+pub mod messages;
+pub mod planned_work;
+pub mod rollout;

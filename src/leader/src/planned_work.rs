@@ -1,0 +1,79 @@
+//! Planned work: what operators want done to a fleet that is well.
+//!
+//! ```text
+//! request  -> check: everything that speaks against it, at once -> replicated state: what is wanted
+//! what is wanted, what the leader sees -> watch: the next steps -> failovers and commands like any other
+//! ```
+//!
+//! There are no tasks: a new leader compares what is wanted with what it sees, and goes on. A failover always goes first.
+//! What does not live here: how a primary moves (`cfgserver_failover::planner`), and when the leader looks (`crate::leadership`).
+
+mod balance;
+mod check;
+mod document;
+mod instance_changes;
+mod instances;
+mod placement;
+mod plan;
+mod regions;
+mod settings;
+mod shards;
+mod split;
+mod waits;
+mod watch;
+mod wishes;
+
+pub use balance::{BalancePlan, BalanceRequest, BalanceRow, check_balance, spread_shards};
+use cfgserver_redis_cluster::{ClusterRequest, MissingReport};
+use cfgserver_relay::JoinedRequest;
+pub use check::{DrainRequest, check_drain};
+use document::drain_rows;
+pub use document::{DrainPhase, DrainRow, HELD_MS, PlannedRow, PlannedStatus, paused};
+pub use instance_changes::{
+    Access, Admission, GroupData, Joined, MemberWish, MembersPhase, MembersRequest, MembersRow, NewcomerInfo,
+    Newcomers, Objections, StaleReads, UnusedRow, Visit, VisitOrder, check_members, is_former_primary, may_order,
+};
+use instance_changes::{group_lines, members_rows, unused_rows};
+pub use plan::{DrainPlan, Obstacle, ObstacleKind};
+pub use regions::{Staying, SwitchPlan, SwitchRequest, TakeoverPlan, TakeoverRequest, check_switch, check_takeover};
+use serde::{Deserialize, Serialize};
+pub use settings::{InstanceSettings, setting_value};
+pub use shards::ClusterRow;
+pub use split::{CleanOrder, Cleaned, KeyFate, ScanPlace, SplitPhase, SplitRow, key_fate, may_delete};
+pub use waits::{Waits, waits, waits_for_group};
+pub use watch::{MOVES_AT_ONCE, Observed, PlannedStep, PlannedWatch};
+
+/// What nodes ask of the leader about planned work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlannedRequest {
+    Drain(DrainRequest),
+    Balance(BalanceRequest),
+    /// `CFG REGION SWITCH`
+    RegionSwitch(SwitchRequest),
+    /// `CFG REGION TAKEOVER`
+    RegionTakeover(TakeoverRequest),
+    /// `CFG REPLICA ADD` and `REMOVE`
+    Members(MembersRequest),
+    /// `CFG REDIS-CLUSTER`
+    RedisCluster(ClusterRequest),
+    Joined(JoinedRequest),
+    /// The primaries of Redis Clusters that a node misses: changes nothing that is replicated.
+    Missing(MissingReport),
+    /// `CFG CHANGES`: changes nothing; the leader knows what the next step waits for.
+    Status,
+}
+
+impl PlannedRequest {
+    /// The text behind REASON, for the history.
+    pub fn reason(&self) -> &str {
+        match self {
+            Self::Drain(request) => &request.reason,
+            Self::Balance(request) => &request.reason,
+            Self::RegionSwitch(request) => &request.reason,
+            Self::RegionTakeover(request) => &request.reason,
+            Self::RedisCluster(request) => &request.reason,
+            Self::Members(_) | Self::Joined(_) | Self::Missing(_) | Self::Status => "",
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! `CFG BALANCE`: primaries are spread over hosts and zones again, as they were before failovers.
+//!
+//! It decides once: each primary that is to move gets a wish, and moves by the steps of `steps.rs`.
+
+mod shards;
+mod spread;
+mod steps;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use cfgserver_failover::planner::Elsewhere;
+use cfgserver_model::text::count;
+use cfgserver_model::{
+    Address, GroupId, Instant, PrimaryWish, RedisClusterName, ShardNumber, ShardWish, Times, is_default,
+};
+use cfgserver_redis_cluster::ClusterScene;
+use cfgserver_state::{PlannedWorkChange, ShardWishes, State, Zones};
+use serde::{Deserialize, Serialize};
+pub use shards::spread_shards;
+use spread::{Movable, spread};
+pub use steps::BalanceRow;
+pub(super) use steps::balance_row;
+
+use super::instances::GroupView;
+use super::placement::may_lead;
+use super::plan::in_redis_clusters;
+use super::watch::fleet::Reasons;
+use super::wishes::{check_group, refusals, wishes_end};
+use super::{MOVES_AT_ONCE, Observed};
+use crate::planned_work::plan::{by_restarts, proxies_follow};
+
+/// How many hosts and groups are named.
+const NAMED: usize = 10;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct BalanceRequest {
+    pub reason: String,
+    /// Only look.
+    pub check: bool,
+}
+
+/// What spreading the primaries does, or why it cannot be: the reply to `CFG BALANCE`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct BalancePlan {
+    /// Why nothing may move now.
+    pub refused: Vec<String>,
+    /// Hosts that have another number of primaries afterwards.
+    pub hosts: Vec<HostChange>,
+    pub moves: Vec<PrimaryMove>,
+    /// How many of them are those of shards of Redis Clusters.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shard_moves: u64,
+    /// How many of them move at the same time.
+    pub moves_at_once: u64,
+    /// Proxies that use their groups.
+    pub proxies: u64,
+    /// How many of them restart for a new primary.
+    pub restarts: u64,
+    /// Groups that stay where they are, by reason.
+    pub left_alone: BTreeMap<String, Vec<String>>,
+}
+
+/// How many primaries a host has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostChange {
+    /// Its IP address.
+    pub host: String,
+    pub now: u64,
+    /// Afterwards.
+    pub then: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimaryMove {
+    pub group: String,
+    pub from: String,
+    pub to: String,
+}
+
+impl PrimaryMove {
+    fn new(group: impl ToString, from: Address, to: Address) -> Self {
+        let (group, from, to) = (group.to_string(), from.to_string(), to.to_string());
+        Self { group, from, to }
+    }
+}
+
+/// Whose primary moves.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Group(GroupId),
+    Shard(RedisClusterName, ShardNumber),
+}
+
+/// Looks for the fewest moves after which no other would even the hosts out further. The second value begins them.
+pub fn check_balance(
+    state: &State,
+    request: &BalanceRequest,
+    seen: &dyn Observed,
+    times: Times,
+    now: Instant,
+) -> (BalancePlan, PlannedWorkChange) {
+    let mut plan = BalancePlan::default();
+    let (mut counts, mut movable) = (BTreeMap::<IpAddr, u64>::new(), Vec::new());
+    for group in state.groups() {
+        *counts.entry(group.primary.ip).or_default() += 1;
+        let sightings = seen.sightings(group.id);
+        let look = GroupView::new(state, group, &sightings, times, now);
+        match candidates(look, seen.foreign_sentinel(group.id)) {
+            Ok(others) => movable.push(Movable {
+                group: Owner::Group(group.id),
+                primary: group.primary,
+                others,
+            }),
+            Err(why) => plan.left_alone.entry(why).or_default().push(group.name.to_string()),
+        }
+    }
+    let pictures = state
+        .redis_clusters()
+        .filter_map(|cluster| Some((cluster, seen.redis_cluster(&cluster.name)?)));
+    let pictures: Vec<_> = pictures.collect();
+    let mut evened = counts.clone();
+    for (cluster, picture) in &pictures {
+        let scene = ClusterScene {
+            state,
+            cluster,
+            picture,
+            times,
+        };
+        picture
+            .primaries()
+            .for_each(|(.., node)| *counts.entry(node.address.ip).or_default() += 1);
+        if let Some(why) = state.only_observes(cluster).or_else(|| scene.unrest()) {
+            picture
+                .primaries()
+                .for_each(|(.., node)| *evened.entry(node.address.ip).or_default() += 1);
+            plan.left_alone.entry(why).or_default().push(cluster.name.to_string());
+            continue;
+        }
+        for Movable { group, primary, others } in shards::evened_out(&scene) {
+            *evened.entry(primary.ip).or_default() += 1;
+            let group = Owner::Shard(cluster.name.clone(), group);
+            movable.push(Movable { group, primary, others });
+        }
+    }
+    let zones = Zones::of(state);
+    let (moved, mut then) = spread(&movable, evened, |host| zones.of_ip(host));
+    counts.keys().for_each(|host| _ = then.entry(*host).or_default());
+    let until = wishes_end(times);
+    let (mut wishes, mut shards) = (BTreeMap::new(), ShardWishes::new());
+    for one in &movable {
+        let to = moved.get(&one.group).map_or(one.primary, |(_, to)| *to);
+        match &one.group {
+            Owner::Group(id) if to != one.primary => {
+                let reason = request.reason.as_str().into();
+                wishes.insert(*id, Some(PrimaryWish { to, until, reason }));
+                let moved = state
+                    .group(*id)
+                    .map(|group| PrimaryMove::new(&group.name, one.primary, to));
+                plan.moves.extend(moved);
+            }
+            Owner::Group(_) => {}
+            Owner::Shard(name, shard) => {
+                let picture = pictures.iter().find(|(cluster, _)| cluster.name == *name);
+                let ends = picture.and_then(|(_, picture)| picture.primary(*shard).zip(picture.node_at(to)));
+                if let Some(((_, from), (id, _))) = ends.filter(|((_, from), _)| from.address != to) {
+                    let wish = ShardWish {
+                        to: id.clone(),
+                        until,
+                        spreads: true,
+                    };
+                    shards.entry(name.clone()).or_default().insert(*shard, Some(wish));
+                    plan.moves
+                        .push(PrimaryMove::new(format_args!("{name} shard {shard}"), from.address, to));
+                    plan.shard_moves += 1;
+                }
+            }
+        }
+    }
+    let groups = wishes.keys().copied().collect();
+    for (host, then) in then {
+        let (now, host) = (counts.get(&host).map_or(0, |now| *now), host.to_string());
+        plan.hosts.push(HostChange { host, now, then });
+    }
+    plan.hosts.retain(|host| host.now != host.then);
+    plan.moves_at_once = MOVES_AT_ONCE as u64;
+    plan.proxies = seen.proxies(&groups).len() as u64;
+    plan.restarts = seen.restarting_proxies(&groups);
+    plan.refused = refusals(state, &groups, seen, times.wall);
+    (plan, PlannedWorkChange::wishes(wishes, shards))
+}
+
+/// The replicas that could be the primary instead, or why it stays.
+fn candidates(look: GroupView<'_>, foreign: Option<Address>) -> Result<Vec<Address>, String> {
+    let (state, group) = (look.state, look.group);
+    check_group(look, foreign)?;
+    let mut fit = look.successors().fit;
+    let home = state.region(group.primary);
+    fit.retain(|address| may_lead(state, group, *address) && state.region(*address) == home);
+    // The present primary stays where it is, and has to follow.
+    let too_new = fit.iter().find_map(|address| look.left_behind(*address));
+    fit.retain(|address| look.left_behind(*address).is_none());
+    match too_new {
+        Some(why) if fit.is_empty() => Err(why),
+        _ => Ok(fit),
+    }
+}
+
+impl BalancePlan {
+    /// What happens, and what it costs.
+    pub fn summary(&self) -> Vec<String> {
+        if self.moves.is_empty() {
+            return vec!["primaries are spread evenly".to_owned()];
+        }
+        let mut lines = Vec::new();
+        let mut hosts: Vec<&HostChange> = self.hosts.iter().collect();
+        hosts.sort_by_key(|host| std::cmp::Reverse(host.now));
+        for HostChange { host, now, then } in hosts.iter().take(NAMED) {
+            lines.push(format!("{host}: {} -> {then}", count(*now, "primary")));
+        }
+        if hosts.len() > NAMED {
+            lines.push(format!("and {} more hosts (--json)", hosts.len() - NAMED));
+        }
+        let moves = self.moves.len() as u64;
+        let steps = (moves - self.shard_moves).div_ceil(self.moves_at_once.max(1));
+        let (primaries, at_once) = (count(moves, "primary"), self.moves_at_once);
+        let mut line = format!("  {primaries} to move, {at_once} at a time, clients wait up to 0.1 s each");
+        if self.proxies > 0 {
+            let (follow, steps) = (proxies_follow(self.proxies), count(steps, "step"));
+            line += &format!("; {follow} in {steps}{}", by_restarts(self.restarts));
+        }
+        lines.push(line + &in_redis_clusters(self.shard_moves));
+        let left_alone = Reasons(self.left_alone.clone()).lines().into_iter();
+        lines.extend(left_alone.map(|line| format!("  stays: {line}")));
+        lines
+    }
+}

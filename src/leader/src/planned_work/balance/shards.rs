@@ -1,0 +1,63 @@
+//! Where the primaries of a Redis Cluster are spread to. Its own majority goes before the numbers of the whole fleet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_failover::planner::Elsewhere;
+use cfgserver_model::{Address, ShardNumber};
+use cfgserver_redis_cluster::{ClusterScene, Purpose, successors};
+use cfgserver_state::Zones;
+
+use super::spread::{Movable, spread};
+
+/// Each shard with the replicas that could lead it instead.
+fn movable(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
+    let shards = scene.picture.primaries().map(|(shard, _, primary)| {
+        let home = scene.state.region(primary.address);
+        let fit = successors(scene, shard, Purpose::Stay).into_iter();
+        let fit = fit.filter(|(_, node, against)| against.is_none() && scene.state.region(node.address) == home);
+        Movable {
+            group: shard,
+            primary: primary.address,
+            others: fit.map(|(_, node, _)| node.address).collect(),
+        }
+    });
+    shards.collect()
+}
+
+/// The place of each primary when those of this Redis Cluster alone are spread evenly.
+pub fn spread_shards(scene: &ClusterScene<'_>) -> BTreeMap<ShardNumber, Address> {
+    let (movable, zones) = (movable(scene), Zones::of(scene.state));
+    let mut counts: BTreeMap<IpAddr, u64> = BTreeMap::new();
+    movable
+        .iter()
+        .for_each(|shard| *counts.entry(shard.primary.ip).or_default() += 1);
+    let (moved, _) = spread(&movable, counts, |host| zones.of_ip(host));
+    let place = |shard: &Movable<_>| moved.get(&shard.group).map_or(shard.primary, |(_, to)| *to);
+    movable.iter().map(|shard| (shard.group, place(shard))).collect()
+}
+
+/// The shards at those places, each with the other places that leave its Redis Cluster as even. No two may go to one host, or to one
+/// other zone.
+pub(super) fn evened_out(scene: &ClusterScene<'_>) -> Vec<Movable<ShardNumber>> {
+    let (places, zones) = (spread_shards(scene), Zones::of(scene.state));
+    let on_host = |host: IpAddr| places.values().filter(|place| place.ip == host).count();
+    let in_zone = |zone: &str| places.values().filter(|place| zones.of_ip(place.ip) == zone).count();
+    let (mut offered_hosts, mut offered_zones) = (BTreeSet::new(), BTreeSet::new());
+    let mut shards = movable(scene);
+    for shard in &mut shards {
+        let place = places.get(&shard.group).copied().unwrap_or(shard.primary);
+        shard.others.push(std::mem::replace(&mut shard.primary, place));
+        shard.others.retain(|other| {
+            let (from, to) = (zones.of_ip(place.ip), zones.of_ip(other.ip));
+            let fits_host = on_host(other.ip) < on_host(place.ip) && !offered_hosts.contains(&other.ip);
+            let fits_zone = from == to || in_zone(to) < in_zone(from) && !offered_zones.contains(to);
+            if fits_host && fits_zone {
+                offered_hosts.insert(other.ip);
+                offered_zones.extend((from != to).then_some(to));
+            }
+            fits_host && fits_zone
+        });
+    }
+    shards
+}

@@ -1,0 +1,181 @@
+//! The next steps of primaries that have a wish.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::text::{count, until};
+use cfgserver_model::{Address, Age, Group, GroupId, PrimaryWish, Times, Timestamp};
+use cfgserver_state::{PlannedWorkChange, Regions, State};
+use serde::{Deserialize, Serialize};
+
+use crate::planned_work::document::PlannedRow;
+use crate::planned_work::placement::Wish;
+use crate::planned_work::watch::fleet::{Fleet, begin_move};
+use crate::planned_work::watch::{PlannedStep, PlannedWatch, moves_by_plan};
+
+/// Groups that leave their region at the same time.
+const BATCH_MAX: usize = 50;
+/// For so long at most, a step waits for the proxies of the step before. An agent reports when its proxy may restart again: clients of
+/// another pool behind that proxy would wait until then.
+const LAST_STEP_MS: Age = 10_000;
+
+/// Primaries that move to even out the hosts, or to another region.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct BalanceRow {
+    /// The region that they move to, or several with commas; empty if they stay in theirs.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub region: String,
+    /// The primaries that are left to move.
+    pub left: u64,
+    /// When the rest stays where it is: milliseconds since 1970.
+    pub until_ms: Timestamp,
+    /// Why they move.
+    pub reason: String,
+    /// What the next step waits for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<String>,
+    /// For how long nothing has moved on.
+    pub waits_ms: Age,
+}
+
+impl PlannedRow for BalanceRow {
+    fn waits(&self) -> (&[String], Age) {
+        (&self.waits, self.waits_ms)
+    }
+
+    fn without_progress(&mut self) {
+        self.waits_ms = self.rounded_wait();
+    }
+
+    fn line(&self, wall: Timestamp) -> String {
+        let (left, end) = (count(self.left, "primary"), until(self.until_ms, wall));
+        let what = match self.region.as_str() {
+            "" => "primaries are spread".to_owned(),
+            region => format!("primaries move to region {region}"),
+        };
+        let line = format!("{what}: {left} left to move, {end}");
+        if self.reason.is_empty() {
+            line
+        } else {
+            format!("{line} ({})", self.reason)
+        }
+    }
+}
+
+/// What is on record; `None` if no primary is left to move.
+pub(crate) fn balance_row(state: &State) -> Option<BalanceRow> {
+    let shards = || {
+        let wishes = state.redis_clusters().flat_map(|cluster| cluster.work.wishes.values());
+        wishes.filter(|wish| wish.spreads)
+    };
+    let of_group = state
+        .wishes()
+        .next()
+        .map(|(_, wish)| (wish.until, wish.reason.to_string()));
+    let (until_ms, reason) = of_group.or_else(|| Some((shards().next()?.until, String::new())))?;
+    let regions = state
+        .wishes()
+        .filter_map(|(group, wish)| region_left(state, group, wish.to));
+    let regions = Vec::from_iter(BTreeSet::from_iter(regions));
+    Some(BalanceRow {
+        left: (state.wishes().count() + shards().count()) as u64,
+        until_ms,
+        reason,
+        region: regions.join(", "),
+        ..BalanceRow::default()
+    })
+}
+
+impl PlannedWatch {
+    /// Adds the next steps; returns the row for people.
+    pub(crate) fn look_at_wishes(&mut self, fleet: &mut Fleet<'_>) -> Option<BalanceRow> {
+        let mut row = balance_row(fleet.state)?;
+        let now = fleet.now;
+        self.last_wishes.retain(|_, at| now.since(*at) < LAST_STEP_MS);
+        let wishes = fleet.state.wishes().map(|(group, _)| group.id);
+        let groups: BTreeSet<GroupId> = wishes.chain(self.last_wishes.keys().copied()).collect();
+        let mut reasons = fleet.proxies_against(&groups);
+        let may_move = reasons.is_empty();
+        let clusters = fleet.state.redis_clusters();
+        for cluster in clusters.filter(|cluster| cluster.work.wishes.values().any(|wish| wish.spreads)) {
+            let picture = fleet
+                .seen
+                .redis_cluster(&cluster.name)
+                .filter(|picture| picture.waits_ms > 0);
+            let waits = picture.iter().flat_map(|picture| &picture.waits);
+            waits.for_each(|why| reasons.add(&cluster.name, why));
+        }
+        let (mut ended, mut ready) = (BTreeMap::new(), Vec::new());
+        for (group, wish) in fleet.state.wishes() {
+            if is_over(group, wish, fleet.times) {
+                ended.insert(group.id, None);
+            } else if let Some(why) = self.held_back(fleet, group) {
+                // Its own move is no reason to wait.
+                if !moves_by_plan(group) {
+                    reasons.add(&group.name, why);
+                }
+            } else if Wish::strongest(fleet.state, group) != Some(Wish::Spread(wish.to)) {
+                reasons.add(&group.name, "other planned work comes first");
+            } else if may_move {
+                let seen = fleet.seen.sightings(group.id);
+                match Wish::Spread(wish.to).destination(fleet.look(group, &seen).minding_logins(fleet.seen)) {
+                    Ok(to) => ready.push((group, to)),
+                    Err(why) => {
+                        reasons.add(&group.name, why);
+                        self.refresh(fleet, group.id);
+                    }
+                }
+            }
+        }
+        let known = fleet.steps.len();
+        begin_moves(fleet, &ready);
+        for step in &fleet.steps[known..] {
+            if let PlannedStep::Move { group, .. } = step {
+                self.last_wishes.insert(*group, now);
+            }
+        }
+        if !ended.is_empty() {
+            self.commit_wishes(fleet, PlannedWorkChange::Wish { groups: ended });
+        }
+        row.waits = reasons.lines();
+        let stood_ms = self.spreads_for(row.left, fleet.now);
+        row.waits_ms = if row.waits.is_empty() { 0 } else { stood_ms };
+        Some(row)
+    }
+}
+
+/// Begins the next moves. The groups of one pool leave their region at the same time, so that each proxy restarts once.
+fn begin_moves(fleet: &mut Fleet<'_>, ready: &[(&Arc<Group>, Address)]) {
+    let state = fleet.state;
+    let leaves = |group: &Group, to: Address| region_left(state, group, to).is_some();
+    let pool = |group: &Group| state.pools_of(&group.name).first();
+    let first = ready.iter().find(|(group, to)| leaves(group, *to));
+    let Some((first, _)) = first.filter(|_| fleet.room > 0) else {
+        return ready
+            .iter()
+            .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
+    };
+    let batch = ready
+        .iter()
+        .filter(|(group, to)| leaves(group, *to) && pool(group) == pool(first));
+    let batch: Vec<_> = batch.take(BATCH_MAX).collect();
+    fleet.room = fleet.room.max(batch.len());
+    batch
+        .into_iter()
+        .for_each(|(group, to)| begin_move(fleet, group.id, *to, false));
+}
+
+/// The other region that a primary would move to; `None` if it stays in its own.
+fn region_left<'a>(state: &'a State, group: &Group, to: Address) -> Option<&'a str> {
+    let regions = Regions::of(state)?;
+    let region = regions.of_ip(to.ip);
+    (region != regions.of_ip(group.primary.ip)).then_some(region)
+}
+
+/// Whether a wish cannot be fulfilled any more.
+fn is_over(group: &Group, wish: &PrimaryWish, times: Times) -> bool {
+    let member = group.members.get(&wish.to);
+    let is_here = member.is_some_and(|member| member.quarantine.is_none());
+    !is_here || times.log >= wish.until
+}

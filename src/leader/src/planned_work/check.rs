@@ -1,0 +1,350 @@
+//! What speaks against a drain, all of it at once, and what the drain costs.
+//!
+//! What does not live here: how the settings of instances are read, and how the result is printed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_failover::planner::{Hindrance, hindrance};
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::text::span;
+use cfgserver_model::{Address, Age, Group, GroupId, Instant, PlannedWork, Sighting, Times, Timestamp, Verdict};
+use cfgserver_redis_cluster::ClusterScene;
+use cfgserver_state::{NewDrain, State};
+use serde::{Deserialize, Serialize};
+
+use super::instances::GroupView;
+use super::settings::{InstanceSettings, info_field};
+use super::shards::ShardCheck;
+use super::{DrainPlan, MOVES_AT_ONCE, Observed, Obstacle, ObstacleKind, Waits, waits_for_group};
+
+/// A reboot takes about so long. What lasts shorter is over before the host is back.
+const REBOOT_MS: Age = 5 * 60_000;
+/// Offsets that were read closer together say nothing about how much is written.
+const RATE_MS_MIN: Age = 500;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct DrainRequest {
+    pub hosts: BTreeSet<IpAddr>,
+    /// After this time they are expected back.
+    pub for_ms: Age,
+    pub reason: String,
+    /// Only look.
+    pub check: bool,
+    /// Move what can move, and leave the rest.
+    pub partly: bool,
+    /// Instances may need a full copy when they are back.
+    pub full_copies: bool,
+    /// Redis before 6.2 may lose its last writes.
+    pub write_loss: bool,
+    /// Proxies that no step waits for.
+    pub ignored_proxies: BTreeSet<String>,
+}
+
+/// What is gathered while all groups are looked at.
+struct Check<'a> {
+    state: &'a State,
+    request: &'a DrainRequest,
+    settings: &'a BTreeMap<Address, InstanceSettings>,
+    times: Times,
+    now: Instant,
+    plan: DrainPlan,
+    copies: BTreeMap<GroupId, BTreeSet<Address>>,
+    /// What speaks against it: kind, then what and why.
+    found: BTreeMap<ObstacleKind, Vec<(String, String)>>,
+}
+
+/// Looks for everything that speaks against a drain. The second value begins it.
+pub fn check_drain(
+    state: &State,
+    request: &DrainRequest,
+    seen: &dyn Observed,
+    settings: &BTreeMap<Address, InstanceSettings>,
+    times: Times,
+    now: Instant,
+) -> (DrainPlan, NewDrain) {
+    let mut check = Check {
+        state,
+        request,
+        settings,
+        times,
+        now,
+        plan: DrainPlan {
+            hosts: request.hosts.iter().map(ToString::to_string).collect(),
+            moves_at_once: MOVES_AT_ONCE as u64,
+            ..DrainPlan::default()
+        },
+        copies: BTreeMap::new(),
+        found: BTreeMap::new(),
+    };
+    check.cluster();
+    let groups: BTreeSet<GroupId> = request.hosts.iter().flat_map(|host| state.groups_on(*host)).collect();
+    for group in groups.iter().filter_map(|id| state.group(*id)) {
+        check.group(group, &seen.sightings(group.id), seen.foreign_sentinel(group.id));
+    }
+    check.redis_clusters(seen);
+    check.plan.proxies = seen.proxies(&groups).len() as u64;
+    check.plan.restarts = seen.restarting_proxies(&groups);
+    let moving = |id: &GroupId| {
+        let group = state.group(*id);
+        group.is_some_and(|group| request.hosts.contains(&group.primary.ip))
+    };
+    for (proxy, silent_ms) in seen.silent_proxies(&groups.into_iter().filter(moving).collect()) {
+        if !request.ignored_proxies.contains(&proxy) {
+            check.note(
+                ObstacleKind::SilentProxy,
+                proxy,
+                format!("its agent has been silent for {}", span(silent_ms)),
+            );
+        }
+    }
+    let Check {
+        mut plan,
+        copies,
+        found,
+        ..
+    } = check;
+    plan.refused = found
+        .into_iter()
+        .filter(|(kind, _)| !kind.is_accepted(request))
+        .map(|(kind, rows)| Obstacle { kind, rows })
+        .collect();
+    let new = NewDrain {
+        hosts: request.hosts.clone(),
+        until: Timestamp(times.wall.0.saturating_add(request.for_ms)),
+        reason: request.reason.as_str().into(),
+        partly: request.partly,
+        write_loss: request.write_loss,
+        ignored_proxies: request.ignored_proxies.clone(),
+        copies,
+    };
+    (plan, new)
+}
+
+impl Check<'_> {
+    fn is_away(&self, host: IpAddr) -> bool {
+        let is_drained = self.state.is_drained(host) && !defects::is_on(Mutation::LastCopyDrained);
+        self.request.hosts.contains(&host) || is_drained
+    }
+
+    /// Whether a member stands on a host that will be away.
+    fn takes_away(&self, group: &Group, member: Address) -> bool {
+        group.is_on(member, |host| self.is_away(host))
+    }
+
+    fn note(&mut self, kind: ObstacleKind, what: impl ToString, why: impl ToString) {
+        self.found
+            .entry(kind)
+            .or_default()
+            .push((what.to_string(), why.to_string()));
+    }
+
+    /// What is about the cluster, not about a group.
+    fn cluster(&mut self) {
+        match self.state.header().planned_work.at(self.times.wall) {
+            PlannedWork::On => {}
+            PlannedWork::Off => self.note(ObstacleKind::PlannedWork, "", Waits::Off),
+            PlannedWork::Paused | PlannedWork::PausedUntil(_) => {
+                self.note(ObstacleKind::PlannedWork, "", Waits::Paused)
+            }
+        }
+        let runs_node = |host: &IpAddr| {
+            let mut nodes = self.state.nodes().values();
+            nodes.any(|node| node.host().parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical() == *host))
+        };
+        let nodes: Vec<IpAddr> = self.request.hosts.iter().copied().filter(runs_node).collect();
+        if !self.state.keeps_majority(|host| self.is_away(host)) {
+            let drained = self.state.drains().filter(|(_, drain)| drain.is_in_force());
+            let drained: Vec<String> = drained.map(|(host, _)| host.to_string()).collect();
+            for host in &nodes {
+                let why = match drained.as_slice() {
+                    [] => "a cfgserver node runs there, and the others are no majority without it".to_owned(),
+                    hosts => format!(
+                        "a cfgserver node runs there, and {} is drained already",
+                        hosts.join(", ")
+                    ),
+                };
+                self.note(ObstacleKind::Majority, host, why);
+            }
+        }
+        for host in &self.request.hosts {
+            let mut spares = self.state.redis_clusters().flat_map(|cluster| cluster.spares());
+            let has_shards =
+                self.state.redis_clusters_on(*host).next().is_some() || spares.any(|spare| spare.ip == *host);
+            if self.state.groups_on(*host).is_empty() && !nodes.contains(host) && !has_shards {
+                self.note(ObstacleKind::UnknownHost, host, "no instance and no node runs there");
+            }
+        }
+    }
+
+    fn redis_clusters(&mut self, seen: &dyn Observed) {
+        let (state, hosts, times) = (self.state, &self.request.hosts, self.times);
+        for cluster in state.redis_clusters_on_any(hosts) {
+            let Some(picture) = seen.redis_cluster(&cluster.name) else {
+                self.note(ObstacleKind::NoReplica, &cluster.name, "it was not seen yet");
+                continue;
+            };
+            let check = ShardCheck {
+                scene: ClusterScene {
+                    state,
+                    cluster,
+                    picture: &picture,
+                    times,
+                },
+                hosts,
+                settings: self.settings,
+                plan: &mut self.plan,
+                found: Vec::new(),
+            };
+            for (kind, what, why) in check.run() {
+                self.note(kind, what, why);
+            }
+        }
+    }
+
+    fn group(&mut self, group: &Group, seen: &BTreeMap<Address, Sighting>, foreign: Option<Address>) {
+        let look = GroupView::new(self.state, group, seen, self.times, self.now);
+        let successors = look.successors();
+        let primary = group.primary;
+        let up = |address: &Address| {
+            seen.get(address)
+                .is_some_and(|sighting| sighting.verdict == Verdict::Up)
+        };
+        let members = group.members.keys().copied();
+        let away: BTreeSet<Address> = members.filter(|member| self.takes_away(group, *member)).collect();
+        let stays = |address: &Address| !away.contains(address);
+        let mut copies: BTreeSet<Address> = look.copies().into_iter().filter(stays).collect();
+        let moves = away.contains(&primary);
+        if !moves && up(&primary) {
+            copies.insert(primary);
+        }
+        let here = group
+            .members
+            .keys()
+            .filter(|address| group.is_on(**address, |ip| self.request.hosts.contains(&ip)));
+        let here: Vec<Address> = here.copied().collect();
+        self.plan.instances += here.len() as u64;
+        self.plan.primaries += u64::from(here.contains(&primary));
+        self.plan.one_copy += u64::from(copies.len() == 1);
+        // It is the primary while the host is away.
+        let next = if moves {
+            successors.best_of(stays)
+        } else {
+            Some(primary)
+        };
+        if copies.is_empty() || next.is_none() {
+            let elsewhere = successors.unfit.iter().filter(|(address, _)| stays(address));
+            let against: Vec<String> = elsewhere.map(|(address, why)| format!("{address} {why}")).collect();
+            let why = match against.as_slice() {
+                _ if !moves => "its primary is not seen up".to_owned(),
+                [] => "has no replica elsewhere".to_owned(),
+                against => against.join("; "),
+            };
+            self.note(ObstacleKind::NoReplica, &group.name, why);
+        } else if moves {
+            self.plan.moves += 1;
+            if let Some(why) = waits_for_group(group, foreign, self.times.wall) {
+                self.note(ObstacleKind::LeftAlone, &group.name, why);
+            }
+            let facts = seen.get(&primary).and_then(|sighting| sighting.facts.as_ref());
+            if let Some(facts) = facts.filter(|facts| !facts.release.pauses_writes()) {
+                let why = format!("{primary} runs {}, which cannot hold writes back", facts.release);
+                self.note(ObstacleKind::OldRedis, &group.name, why);
+            }
+        }
+        let next = next
+            .filter(|next| copies.contains(next))
+            .or_else(|| copies.first().copied());
+        if let Some(next) = next {
+            self.next_primary(group, (next, copies.len() as u64), seen);
+        }
+        for address in here.into_iter().filter(up) {
+            self.restart(group, address, seen);
+        }
+        self.copies.insert(group.id, copies);
+    }
+
+    /// Whether the primary accepts writes while the host is away, and has a backlog for the time after that.
+    fn next_primary(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
+        let Some(settings) = self.settings.get(&next) else {
+            return self.unread_settings(group, (next, copies), seen);
+        };
+        for (kind, why) in settings.against_leading(self.settings.get(&group.primary), copies) {
+            self.note(kind, &group.name, format!("{next} {why}"));
+        }
+        let facts = |address: &Address| seen.get(address)?.facts.as_deref();
+        let found = facts(&next).and_then(|its| hindrance(its, facts(&group.primary)));
+        if let Some(why) = found.filter(|found| *found == Hindrance::Snapshot && settings.saves) {
+            self.note(ObstacleKind::FailedSnapshot, &group.name, format!("{next} {why}"));
+        }
+        let Some(lasts_ms) = self.backlog_ms(group, settings, copies, seen) else {
+            return;
+        };
+        self.plan.backlog_ms = Some(self.plan.backlog_ms.map_or(lasts_ms, |least| least.min(lasts_ms)));
+        if lasts_ms < REBOOT_MS {
+            let why = format!("the backlog of {next} lasts {}", span(lasts_ms));
+            self.note(ObstacleKind::FullCopies, &group.name, why);
+        }
+    }
+
+    /// The settings of the next primary cannot be read. INFO shows whether a minimum of replicas is in force, but not which.
+    fn unread_settings(&mut self, group: &Group, (next, copies): (Address, u64), seen: &BTreeMap<Address, Sighting>) {
+        let info = seen.get(&next).and_then(|sighting| sighting.info.as_deref());
+        let Some(good) = info.and_then(|info| info_field(info, "min_slaves_good_slaves")) else {
+            return;
+        };
+        // It accepts writes with as many replicas as it has now.
+        let is_kept = next == group.primary && good.parse::<u64>().is_ok_and(|good| good < copies);
+        if !is_kept {
+            let why = format!("{next} has a min-replicas-to-write that cannot be read");
+            self.note(ObstacleKind::UnreadSettings, &group.name, why);
+        }
+    }
+
+    /// How long the writes of a group fit into the backlog; `None` if that cannot be told.
+    fn backlog_ms(
+        &self,
+        group: &Group,
+        settings: &InstanceSettings,
+        copies: u64,
+        seen: &BTreeMap<Address, Sighting>,
+    ) -> Option<Age> {
+        // Without any replica the backlog is freed after this time.
+        let freed_ms = match settings.backlog_ttl_s {
+            0 => None,
+            seconds => (copies == 1).then_some(seconds.saturating_mul(1_000)),
+        };
+        let sighting = seen.get(&group.primary)?;
+        let (before, at) = (sighting.facts.as_ref()?.primary_offset, sighting.facts_at?);
+        let (offset, read_at) = self.settings.get(&group.primary)?.offset?;
+        let ms = read_at.since(at);
+        let written = offset
+            .checked_sub(before)
+            .filter(|written| *written > 0 && ms >= RATE_MS_MIN);
+        let full_ms = written.map(|written| settings.backlog_bytes.saturating_mul(ms) / written);
+        full_ms.into_iter().chain(freed_ms).min()
+    }
+
+    /// Whether an instance can go on from where it was after a restart.
+    fn restart(&mut self, group: &Group, address: Address, seen: &BTreeMap<Address, Sighting>) {
+        let sighting = seen.get(&address);
+        let facts = sighting.and_then(|sighting| sighting.facts.as_ref());
+        let info = sighting
+            .and_then(|sighting| sighting.info.as_deref())
+            .unwrap_or_default();
+        self.plan.data_bytes += facts.map_or(0, |facts| facts.memory.used);
+        let why = match self.settings.get(&address) {
+            None => "its settings cannot be read",
+            Some(settings) if settings.appends => {
+                "has an append-only file, which does not keep the replication position"
+            }
+            Some(settings) if !settings.saves => "has no snapshots, which keep the replication position",
+            Some(_) if info_field(info, "config_file") == Some("") => {
+                "has no configuration file, and forgets its primary"
+            }
+            Some(_) => return,
+        };
+        self.note(ObstacleKind::FullCopies, address, format!("{why} ({})", group.name));
+    }
+}

@@ -1,0 +1,355 @@
+//! Instances that join and leave groups: what they are at a moment, and which orders they may get.
+//!
+//! They are no members, so no probe watches them: the leader visits them.
+
+mod access;
+mod check;
+mod orders;
+mod rows;
+
+use std::collections::BTreeSet;
+
+pub use access::{Access, Admission, Joined};
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, Age, Facts, Group, GroupId, GroupName, HostName, Joining, Loaded, Membership, Role, RunId, Timestamp,
+};
+use cfgserver_state::State;
+pub use check::{GroupData, NewcomerInfo, Newcomers, Objections, check_members};
+pub use orders::StaleReads;
+pub use rows::{MembersPhase, MembersRow, UnusedRow};
+pub(super) use rows::{group_lines, members_rows, unused_rows};
+use serde::{Deserialize, Serialize};
+
+/// Instances report their age in whole seconds, and clocks differ.
+const START_MS: Age = 5_000;
+/// A former primary that is lost is started again within this time.
+const RESTARTED_MS: Age = 600_000;
+
+/// `CFG REPLICA ADD` and `REMOVE`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MembersRequest {
+    pub group: GroupName,
+    /// [Unresolved](Address::unresolved) if the instance is given by name.
+    pub address: Address,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<HostName>,
+    pub wish: MemberWish,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MemberWish {
+    /// It joins the group, if it is empty.
+    Join,
+    /// It joins the group, and its data is deleted.
+    JoinAndDiscard,
+    Leave,
+}
+
+impl MembersRequest {
+    /// All instances that are to join and to leave, with those that are on their way already.
+    pub fn wanted(&self, state: &State, group: &Group) -> (BTreeSet<Address>, BTreeSet<Address>) {
+        let known = state.membership(group.id);
+        let mut joining: BTreeSet<Address> = known.iter().flat_map(|known| known.joining.keys().copied()).collect();
+        let mut leaving: BTreeSet<Address> = known.iter().flat_map(|known| known.leaving.iter().copied()).collect();
+        let is_member = group.members.contains_key(&self.address);
+        match self.wish {
+            MemberWish::Leave => {
+                joining.remove(&self.address);
+                if is_member {
+                    leaving.insert(self.address);
+                }
+            }
+            MemberWish::Join | MemberWish::JoinAndDiscard => {
+                leaving.remove(&self.address);
+                if !is_member {
+                    joining.insert(self.address);
+                }
+            }
+        }
+        (joining, leaving)
+    }
+
+    /// The instances whose data may be discarded.
+    pub fn discard(&self) -> BTreeSet<Address> {
+        let is_named = self.wish == MemberWish::JoinAndDiscard;
+        is_named.then_some(self.address).into_iter().collect()
+    }
+}
+
+/// Something to do at an instance that is no member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Visit {
+    pub group: GroupId,
+    pub address: Address,
+    pub order: VisitOrder,
+}
+
+/// What to do at an instance that is no member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VisitOrder {
+    /// Read INFO.
+    Look,
+    /// Have this process copy a member.
+    Copy { run_id: RunId, from: Address },
+    /// Have this process follow nothing, and serve neither reads nor writes.
+    Detach { run_id: RunId },
+}
+
+/// An instance that joins, by its INFO.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Newcomer {
+    /// It runs as another process, which may join as well.
+    Restarted(RunId),
+    /// It cannot join, for this reason.
+    Unfit(String),
+    /// It can begin to copy.
+    Free,
+    /// It copies a member, or tries to.
+    Copies {
+        from: Address,
+        /// The copy is on its way.
+        is_running: bool,
+    },
+    /// It is in sync with a replica, and can follow the primary.
+    Copied,
+    InSync,
+}
+
+/// The member that an instance follows.
+fn follows(group: &Group, facts: &Facts) -> Option<Address> {
+    let named = group.with_names_found(facts);
+    let followed = named.as_ref().unwrap_or(facts).primary;
+    followed.filter(|followed| facts.role == Role::Replica && group.members.contains_key(followed))
+}
+
+/// Whether a replica has a whole copy, and gets what is written.
+fn has_copied(facts: &Facts) -> bool {
+    let is_copying = facts.is_copying();
+    (facts.primary_link_up && !is_copying) || defects::is_on(Mutation::JoinsBeforeItsCopy)
+}
+
+/// What an instance that joins is by its INFO.
+pub(super) fn judge(group: &Group, joining: &Joining, facts: &Facts) -> Newcomer {
+    let (followed, is_copying) = (follows(group, facts), facts.is_copying());
+    let may_discard = joining.may_discard || defects::is_on(Mutation::JoinsWithOtherData);
+    let holds = || format!("holds {}", cfgserver_model::text::count(facts.keys, "key"));
+    if facts.run_id != joining.run_id {
+        return match followed {
+            None if facts.loading => Newcomer::Unfit("is loading its data".to_owned()),
+            // It was stopped as a replica of nothing, and came back as one with what it had.
+            None if joining.copies && facts.is_detached() => Newcomer::Restarted(facts.run_id.clone()),
+            None if facts.keys > 0 => Newcomer::Unfit(format!(
+                "is another process than the one that was checked, and {}",
+                holds()
+            )),
+            _ => Newcomer::Restarted(facts.run_id.clone()),
+        };
+    }
+    match followed {
+        Some(from) if !has_copied(facts) => Newcomer::Copies {
+            from,
+            is_running: is_copying,
+        },
+        Some(from) if from == group.primary => Newcomer::InSync,
+        Some(_) => Newcomer::Copied,
+        None if facts.loading => Newcomer::Unfit("is loading its data".to_owned()),
+        None if facts.keys == 0 || may_discard => Newcomer::Free,
+        // It was stopped in the middle of a copy, and nothing else has been done with it since.
+        None if joining.copies && facts.is_detached() => Newcomer::Free,
+        None => Newcomer::Unfit(holds()),
+    }
+}
+
+/// Whether an instance must not go on as it is: it has left the group, and still follows it or could take writes of clients
+/// that know it as its primary; or its copies break off again and again. A process that is neither the recorded one nor has
+/// its data belongs to a new owner of the address.
+pub(super) fn must_detach(
+    state: &State,
+    (group, membership): (&Group, &Membership),
+    address: Address,
+    facts: &Facts,
+) -> bool {
+    if facts.is_detached() || defects::is_on(Mutation::LeftAndServes) {
+        return false;
+    }
+    let follows_group = follows(group, facts).is_some();
+    let is_former = state.former_primary(group) == Some(address);
+    if let Some(left) = membership.left.get(&address) {
+        let same_process = left.run_id.as_ref() == Some(&facts.run_id) && facts.run_id.is_drawn();
+        let lineages = left.lineage.as_ref().zip(facts.lineage.as_ref());
+        let has_its_data = lineages.is_some_and(|(one, other)| one.related(other));
+        let is_it = same_process || has_its_data || is_former && is_restarted(state, group, left.at, facts);
+        return is_it && (left.was_member || follows_group);
+    }
+    let Some(joining) = membership.joining.get(&address) else {
+        return false;
+    };
+    let same_process = joining.run_id == facts.run_id;
+    if is_former && !same_process && facts.role == Role::Primary {
+        // No proxy uses it any more. Later the address may have a new owner, whose data is its own.
+        let is_soon = began(state, facts) <= membership.since.0 + RESTARTED_MS;
+        return (is_soon || group.has_history_of(facts)) && is_restarted(state, group, membership.since, facts);
+    }
+    membership.held.is_some() && same_process && follows_group && !facts.primary_link_up
+}
+
+/// Whether a master at the address of a former primary is that instance, started again without what `CONFIG REWRITE` had written:
+/// containers begin with the files of their image. Proxies that do not follow yet still write there, so that the address has no new
+/// owner but one with data of its own.
+fn is_restarted(state: &State, group: &Group, since: Timestamp, facts: &Facts) -> bool {
+    let has_other_data = matches!(facts.loaded, Loaded::Snapshot(keys) if keys > 0) && !group.has_history_of(facts);
+    facts.role == Role::Primary && began(state, facts) + START_MS >= since.0 && !has_other_data
+}
+
+/// When a process was started.
+fn began(state: &State, facts: &Facts) -> Age {
+    state.header().now.0.saturating_sub(facts.uptime_s * 1_000)
+}
+
+/// Whether this is the former primary of a group that was split: by its process, by its data, or because it was put aside. Another server
+/// may have its address by now.
+pub fn is_former_primary(state: &State, group: &Group, facts: &Facts) -> bool {
+    let process = state.former_primary(group).and_then(|address| {
+        let membership = state.membership(state.outsider(address)?)?;
+        let left = membership.left.get(&address).and_then(|left| left.run_id.as_ref());
+        left.or_else(|| membership.joining.get(&address).map(|joining| &joining.run_id))
+    });
+    let is_it = facts.run_id.is_drawn() && process == Some(&facts.run_id);
+    is_it || facts.is_detached() || group.has_history_of(facts)
+}
+
+/// Whether the order of a visit may be written now. `facts` is the last INFO on its connection.
+pub fn may_order(state: &State, visit: &Visit, facts: &Facts, wall: Timestamp) -> bool {
+    let Some((group, membership)) = state.group(visit.group).zip(state.membership(visit.group)) else {
+        return false;
+    };
+    if !state.gives_orders() {
+        return false;
+    }
+    match &visit.order {
+        VisitOrder::Look => false,
+        VisitOrder::Copy { run_id, from } => {
+            let goes_on = state.header().planned_work.goes_on(wall) && membership.held.is_none();
+            let joining = membership.joining.get(&visit.address);
+            let is_fit = joining
+                .filter(|joining| joining.run_id == *run_id)
+                .is_some_and(|joining| {
+                    let newcomer = judge(group, joining, facts);
+                    matches!(newcomer, Newcomer::Free | Newcomer::Copies { .. } | Newcomer::Copied)
+                });
+            goes_on && group.failover.is_none() && group.members.contains_key(from) && is_fit
+        }
+        VisitOrder::Detach { run_id } => {
+            facts.run_id == *run_id && must_detach(state, (group, membership), visit.address, facts)
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::FormerMember;
+    use cfgserver_model::testing::{ADDRESSES, facts, group};
+
+    use super::*;
+
+    const NEW: Address = ADDRESSES[2];
+
+    fn joining(run_id: &str) -> Joining {
+        Joining {
+            run_id: RunId::new(run_id),
+            may_discard: false,
+            copies: false,
+        }
+    }
+
+    #[test]
+    fn only_the_checked_process_loses_data_and_only_if_an_operator_named_it() {
+        let mut full = facts("new", Role::Primary);
+        let unfit = |joining: &Joining, facts: &Facts| matches!(judge(&group(), joining, facts), Newcomer::Unfit(_));
+        assert!(unfit(&joining("new"), &full));
+        let named = Joining {
+            may_discard: true,
+            ..joining("new")
+        };
+        assert_eq!(judge(&group(), &named, &full), Newcomer::Free);
+        let other = Joining {
+            may_discard: true,
+            ..joining("before")
+        };
+        assert!(unfit(&other, &full), "another process than the one that was checked");
+        full.keys = 0;
+        assert_eq!(judge(&group(), &joining("new"), &full), Newcomer::Free);
+        assert_eq!(
+            judge(&group(), &joining("before"), &full),
+            Newcomer::Restarted(RunId::new("new"))
+        );
+        full.loading = true;
+        assert!(unfit(&joining("new"), &full), "its keys are not counted yet");
+    }
+
+    #[test]
+    fn an_instance_is_in_sync_only_with_the_primary() {
+        let mut copy = facts("new", Role::Replica);
+        let judged = |facts: &Facts| judge(&group(), &joining("new"), facts);
+        assert_eq!(judged(&copy), Newcomer::InSync);
+        copy.sync_in_progress = true;
+        let from = ADDRESSES[0];
+        assert_eq!(judged(&copy), Newcomer::Copies { from, is_running: true });
+        (copy.sync_in_progress, copy.primary_link_up) = (false, false);
+        assert_eq!(
+            judged(&copy),
+            Newcomer::Copies {
+                from,
+                is_running: false
+            }
+        );
+    }
+
+    #[test]
+    fn half_a_copy_is_discarded_only_while_the_instance_follows_nothing() {
+        let held = Joining {
+            copies: true,
+            ..joining("new")
+        };
+        let mut half = facts("new", Role::Replica);
+        (half.primary, half.primary_host, half.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
+        assert_eq!(judge(&group(), &held, &half), Newcomer::Free);
+        (half.primary_host, half.primary_port) = ("10.9.9.9".to_owned(), 6379);
+        assert!(
+            matches!(judge(&group(), &held, &half), Newcomer::Unfit(_)),
+            "it has the data of another primary"
+        );
+    }
+
+    /// A new owner of a reused address is never touched.
+    #[test]
+    fn an_instance_that_left_is_known_by_its_process_or_its_data() {
+        let left = |was_member| {
+            let former = FormerMember {
+                run_id: Some(RunId::new("a".repeat(40))),
+                lineage: facts("", Role::Primary).lineage,
+                was_member,
+                at: Timestamp(1),
+            };
+            let mut membership = Membership::default();
+            membership.left.insert(NEW, former);
+            membership
+        };
+        let state = State::default();
+        let must = |membership: &Membership, facts: &Facts| must_detach(&state, (&group(), membership), NEW, facts);
+        let mut back = facts(&"a".repeat(40), Role::Primary);
+        assert!(must(&left(true), &back), "the process");
+        assert!(!must(&left(false), &back), "it has never copied the group");
+        back.run_id = RunId::new("b".repeat(40));
+        assert!(must(&left(true), &back), "its data");
+        back.lineage.as_mut().unwrap().replid = "other".into();
+        assert!(!must(&left(true), &back), "a new owner");
+        let mut detached = facts(&"a".repeat(40), Role::Replica);
+        (detached.primary, detached.primary_host, detached.primary_port) = (None, "127.0.0.1".to_owned(), 0);
+        assert!(!must(&left(true), &detached));
+    }
+}

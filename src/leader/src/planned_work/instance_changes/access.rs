@@ -1,0 +1,338 @@
+//! Who may log in at an instance. One that joins a group gets the password and the users of the primary: otherwise its clients
+//! could not log in after the next switch, or everybody could.
+//!
+//! What does not live here: how instances are asked, and how they get what they lack.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, Group, GroupConfig, Password};
+
+use crate::planned_work::setting_value;
+
+/// The default user, which clients are that name no other.
+const DEFAULT_USER: &str = "default";
+const CONFIG_RIGHTS: &str = "+config|get +config|set";
+const USER_RIGHTS: &str = "+acl|list +acl|setuser +acl|save";
+/// Restricts payloads that no rule of a group is about. Some versions list it, and others do not.
+const UNCOMPARED_RULE: &str = "sanitize-payload";
+/// Redis before 6.2 has no rules for channels: all users may use all of them.
+const ALL_CHANNELS: &str = "&*";
+
+/// The group, or the shard of a Redis Cluster, that an instance joins.
+#[derive(Clone, Copy)]
+pub struct Joined<'a> {
+    pub config: &'a GroupConfig,
+    pub primary: Address,
+    pub has_replicas: bool,
+}
+
+impl<'a> From<&'a Group> for Joined<'a> {
+    fn from(group: &'a Group) -> Self {
+        Self {
+            config: &group.config,
+            primary: group.primary,
+            has_replicas: group.replicas().next().is_some(),
+        }
+    }
+}
+
+/// Who may log in at an instance and as whom it replicates, as far as the nodes may read that.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    /// Clients that have not logged in are refused.
+    pub asks_login: bool,
+    /// `requirepass`
+    pub password: Option<Password>,
+    /// `masteruser`; Redis before 6.0 has none.
+    pub replica_user: Option<String>,
+    /// `masterauth`
+    pub replica_password: Option<Password>,
+    /// The rules of each user, as `ACL LIST` has them.
+    pub users: Option<BTreeMap<String, String>>,
+    /// Users are kept in a file of their own (`aclfile`).
+    pub has_user_file: bool,
+    /// `tls-port`; 0 for none.
+    pub tls_port: Option<u16>,
+    /// `tls-replication`
+    pub replicates_by_tls: Option<bool>,
+    /// Why the nodes may not change its settings.
+    pub refuses_settings: Option<String>,
+    /// Why the nodes may not change its users.
+    pub refuses_users: Option<String>,
+    /// Why a replica of the group could not log in there.
+    pub refuses_replicas: Option<String>,
+}
+
+/// No password, and no hash of one, gets into a log.
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Access")
+            .field("asks_login", &self.asks_login)
+            .finish_non_exhaustive()
+    }
+}
+
+/// What an instance lacks to let in the clients and the replicas of its group: settings and users, in the order in which it
+/// gets them.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Admission {
+    /// The requests, each with its words.
+    pub requests: Vec<Vec<String>>,
+    /// Users are saved by a request of their own.
+    pub saves_users: bool,
+}
+
+impl fmt::Debug for Admission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Admission({} requests)", self.requests.len())
+    }
+}
+
+impl Access {
+    /// Requests whose replies [`Access::read`] takes. They change nothing.
+    pub const QUESTIONS: [&'static [&'static str]; 7] = [
+        &["CONFIG", "GET", "requirepass"],
+        &["CONFIG", "GET", "masteruser"],
+        &["CONFIG", "GET", "masterauth"],
+        &["CONFIG", "GET", "aclfile"],
+        &["CONFIG", "GET", "tls-port"],
+        &["CONFIG", "GET", "tls-replication"],
+        &["ACL", "LIST"],
+    ];
+    /// Requests that fail for their arguments where the nodes may send them, and for a missing permission elsewhere.
+    pub const TRIALS: [&'static [&'static str]; 2] = [
+        &["CONFIG", "SET", "cfgserver-trial", "yes"],
+        &["ACL", "SETUSER", DEFAULT_USER, "cfgserver-trial"],
+    ];
+
+    /// What the replies to [`Access::QUESTIONS`] say, and those to [`Access::TRIALS`] if these were sent too. `as_stranger` is
+    /// the reply to PING without a login.
+    pub fn read(replies: &[Reply], as_stranger: Option<&Reply>) -> Self {
+        let text = |place: usize| replies.get(place).and_then(setting_value).map(str::to_owned);
+        // A setting that a version does not have is not set.
+        let of_tls = |place: usize| match replies.get(place) {
+            None | Some(Reply::Error(_)) => None,
+            Some(reply) => Some(setting_value(reply).unwrap_or_default().to_owned()),
+        };
+        let refusal = |place: usize| match replies.get(Self::QUESTIONS.len() + place) {
+            Some(Reply::Error(text)) if is_denied(text) => Some(text.to_string()),
+            _ => None,
+        };
+        Self {
+            asks_login: matches!(as_stranger, Some(Reply::Error(text)) if is_denied(text)),
+            password: text(0).map(Password::from),
+            replica_user: text(1),
+            replica_password: text(2).map(Password::from),
+            users: replies.get(6).and_then(users),
+            has_user_file: text(3).is_some_and(|file| !file.is_empty()),
+            tls_port: of_tls(4).map(|port| port.parse().unwrap_or(0)),
+            replicates_by_tls: of_tls(5).map(|value| value == "yes"),
+            refuses_settings: refusal(0),
+            refuses_users: refusal(1),
+            refuses_replicas: None,
+        }
+    }
+
+    /// The login by which replicas copy this instance, which follows as they do: its own; none where it asks for none.
+    /// `None` if that is not known.
+    fn replica_login(&self, group: Joined<'_>) -> Option<(String, Password)> {
+        let user = self.replica_user.clone().unwrap_or_default();
+        match &self.replica_password {
+            Some(password) if !password.is_none() && (self.asks_login || !user.is_empty()) => {
+                Some((user, password.clone()))
+            }
+            _ if !self.asks_login => Some(Default::default()),
+            _ => Some((String::new(), self.clients_password(group)?)),
+        }
+    }
+
+    /// The password of the default user, as far as it is known. The nodes know their own.
+    fn clients_password(&self, group: Joined<'_>) -> Option<Password> {
+        let config = group.config;
+        let is_default = config.auth_user.is_empty() || config.auth_user == DEFAULT_USER;
+        let own = Some(&config.auth_pass).filter(|_| is_default);
+        let known = self.password.iter().chain(own).find(|password| !password.is_none());
+        known.cloned()
+    }
+
+    /// Why an instance cannot be one of a group: clients must log in at the one, and cannot at the other. One that lets everybody in
+    /// does so again after its next start, whatever it is given now.
+    pub fn differs_from(&self, primary: &Self, address: Address) -> Option<String> {
+        match (self.asks_login, primary.asks_login) {
+            (false, true) => Some(format!(
+                "it lets everybody in, and the primary {address} asks for a login: set requirepass in its configuration file, and by \
+                 CONFIG SET"
+            )),
+            (true, false) => Some(format!(
+                "it asks for a login, and the primary {address} does not: CONFIG SET requirepass \"\" there"
+            )),
+            _ => None,
+        }
+    }
+
+    /// Whether both have the same password, as far as that is known.
+    pub fn has_password_of(&self, other: &Self) -> bool {
+        let passwords = self.password.as_ref().zip(other.password.as_ref());
+        passwords.is_none_or(|(one, other)| one == other)
+    }
+
+    /// The login of replicas that must exist on each instance of the group, if it is that of a user whose rules the nodes may
+    /// not read.
+    pub fn unread_replica_login(&self) -> Option<(&str, &Password)> {
+        let user = self.replica_user.as_deref().filter(|user| !user.is_empty())?;
+        let password = self.replica_password.as_ref()?;
+        self.users.is_none().then_some((user, password))
+    }
+}
+
+fn is_denied(text: &str) -> bool {
+    ["NOAUTH", "NOPERM", "ERR unknown command", "ERR unknown subcommand"]
+        .iter()
+        .any(|code| text.starts_with(code))
+}
+
+/// `user NAME RULES` for each user.
+fn users(reply: &Reply) -> Option<BTreeMap<String, String>> {
+    let Reply::Array(lines) = reply else { return None };
+    let user = |line: &Reply| {
+        let (name, rules) = line.as_text()?.strip_prefix("user ")?.split_once(' ')?;
+        Some((name.to_owned(), rules.to_owned()))
+    };
+    lines.iter().map(user).collect()
+}
+
+/// The rules of a user, for comparison and for `ACL SETUSER`.
+fn rules(text: &str) -> Vec<&str> {
+    let mut rules: Vec<&str> = text.split(' ').filter(|rule| *rule != UNCOMPARED_RULE).collect();
+    let names_channels = |rule: &&str| rule.starts_with('&') || *rule == "resetchannels";
+    if !rules.iter().any(names_channels) {
+        rules.push(ALL_CHANNELS);
+    }
+    rules
+}
+
+/// What speaks against an instance that is to join the group of `primary`, or else what it lacks.
+pub(super) fn admission<'a>(
+    group: impl Into<Joined<'a>>,
+    primary: &Access,
+    newcomer: &Access,
+) -> Result<Admission, Vec<String>> {
+    let group = group.into();
+    let mut faults = tls_faults(group, primary, newcomer);
+    let mut requests: Vec<Vec<String>> = Vec::new();
+    let address = group.primary;
+    let set = |name: &str, value: &str| ["CONFIG", "SET", name, value].map(str::to_owned).to_vec();
+    let wanted = primary.clients_password(group);
+    let stranger = newcomer.differs_from(primary, address);
+    match (primary.asks_login, &wanted) {
+        _ if stranger.is_some() => faults.extend(stranger),
+        (false, _) => {}
+        (true, Some(password))
+            if newcomer.asks_login && newcomer.clients_password(group).as_ref() == Some(password) => {}
+        (true, Some(password)) => requests.push(set("requirepass", password)),
+        (true, None) if primary.users.is_some() => {}
+        (true, None) if primary.password.is_none() => faults.push(format!(
+            "the nodes may not read the password of the primary {address}: allow their user {CONFIG_RIGHTS} there"
+        )),
+        (true, None) => {}
+    }
+    if !requests.is_empty()
+        && let Some(refusal) = &newcomer.refuses_settings
+    {
+        faults.push(format!(
+            "it cannot get the password of the group: {refusal}: allow the user of the nodes {CONFIG_RIGHTS} there, or set \
+             requirepass"
+        ));
+    }
+    let differs = |(name, text): &(&String, &String)| {
+        let own = newcomer.users.as_ref().and_then(|users| users.get(*name));
+        own.is_none_or(|own| rules(own) != rules(text))
+    };
+    let mut users: Vec<(&String, &String)> = primary.users.iter().flatten().filter(differs).collect();
+    // The nodes themselves may be the default user.
+    users.sort_by_key(|(name, _)| *name == DEFAULT_USER);
+    if let Some(refusal) = newcomer.refuses_users.as_ref().filter(|_| !users.is_empty()) {
+        let names: Vec<&str> = users.iter().map(|(name, _)| name.as_str()).collect();
+        faults.push(format!(
+            "it lacks users of the primary {address} ({}): {refusal}: allow the user of the nodes {USER_RIGHTS} there, or set \
+             them up",
+            names.join(", ")
+        ));
+    }
+    if let Some(refusal) = &newcomer.refuses_replicas {
+        let user = primary.replica_user.as_deref().unwrap_or_default();
+        faults.push(format!(
+            "it refuses the user {user}, by which replicas log in ({refusal}): create it there, as on the primary {address}"
+        ));
+    }
+    let has_source = group.has_replicas || primary.replica_login(group).is_some();
+    let is_unread = primary.replica_password.is_none();
+    if !has_source && !is_unread && newcomer.replica_password.as_ref().is_none_or(Password::is_none) {
+        faults.push(format!(
+            "the nodes do not know how replicas log in at the primary {address}: set masteruser and masterauth there"
+        ));
+    }
+    if !faults.is_empty() {
+        return Err(faults);
+    }
+    requests.extend(users.into_iter().map(|(name, text)| {
+        let request = ["ACL", "SETUSER", name, "reset"].into_iter().chain(rules(text));
+        request.map(str::to_owned).collect()
+    }));
+    Ok(Admission {
+        saves_users: newcomer.has_user_file && !requests.is_empty(),
+        requests,
+    })
+}
+
+/// An instance is published by one port. Its clients and its replicas connect there by TLS, or all without.
+fn tls_faults(group: Joined<'_>, primary: &Access, newcomer: &Access) -> Vec<String> {
+    let mut faults = Vec::new();
+    let uses_tls = group.config.tls;
+    if newcomer.replicates_by_tls.is_some_and(|by_tls| by_tls != uses_tls) {
+        let (does, value) = match uses_tls {
+            true => ("replicates without TLS, and the group uses it", "yes"),
+            false => ("replicates by TLS, and the group does not use it", "no"),
+        };
+        faults.push(format!("it {does}: CONFIG SET tls-replication {value} there"));
+    }
+    if let (Some(port @ 1..), Some(0)) = (primary.tls_port, newcomer.tls_port) {
+        let address = group.primary;
+        faults.push(format!(
+            "it has no port for TLS, and the primary {address} has {port}: set tls-port there"
+        ));
+    }
+    faults
+}
+
+impl Admission {
+    /// What an instance lacks to copy `source`, one of the group. The error says why the nodes cannot give it that.
+    pub fn new<'a>(
+        group: impl Into<Joined<'a>>,
+        primary: &Access,
+        source: &Access,
+        newcomer: &Access,
+    ) -> Result<Self, String> {
+        let group = group.into();
+        let mut admission = admission(group, primary, newcomer).map_err(|faults| faults.join("; "))?;
+        // Its own login stays where that of the source is not known.
+        if let Some((user, password)) = source.replica_login(group) {
+            let has = |known: Option<&str>, wanted: &str| known.map_or(wanted.is_empty(), |known| known == wanted);
+            let settings = [
+                ("masteruser", newcomer.replica_user.as_deref(), user.as_str()),
+                ("masterauth", newcomer.replica_password.as_deref(), &*password),
+            ];
+            let lacks = settings.into_iter().filter(|(_, known, wanted)| !has(*known, wanted));
+            let requests = lacks.map(|(name, _, value)| ["CONFIG", "SET", name, value].map(str::to_owned).to_vec());
+            // Before Redis 6 a connection has to log in again when the password has changed.
+            admission.requests.splice(0..0, requests.collect::<Vec<_>>());
+        }
+        Ok(admission)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,380 @@
+//! What speaks against new instances of a group, all of it at once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_failover::detection::{AskError, AskErrorKind, databases};
+use cfgserver_failover::planner::Elsewhere;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::text::{count, data_size};
+use cfgserver_model::{Address, Facts, Group, Joining, RedisCluster, Role, ServerRelease, Sighting};
+use cfgserver_state::{NewMembers, State};
+
+use super::access::{Access, admission};
+use super::follows;
+
+/// An instance that is to join.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewcomerInfo {
+    pub facts: Facts,
+    /// Its `maxmemory`; 0 for no limit, or if that cannot be read.
+    pub max_memory: u64,
+    /// Its `min-replicas-to-write`; 0 for none, or if that cannot be read.
+    pub min_replicas: u64,
+    /// Its `replica-priority`, which INFO shows of replicas only.
+    pub priority: Option<u64>,
+    /// How many databases it has, if that can be read.
+    pub databases: Option<u32>,
+    /// Who may log in there.
+    pub access: Access,
+}
+
+/// An instance without a password, and without settings that matter.
+impl From<Facts> for NewcomerInfo {
+    fn from(facts: Facts) -> Self {
+        Self {
+            facts,
+            max_memory: 0,
+            min_replicas: 0,
+            priority: None,
+            databases: None,
+            access: Access::default(),
+        }
+    }
+}
+
+/// The instances that are to join, or why one cannot be asked.
+pub type Newcomers = BTreeMap<Address, Result<NewcomerInfo, AskError>>;
+
+/// What new instances must take over.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupData {
+    pub release: ServerRelease,
+    /// The memory that the primary uses; 0 while that is not known.
+    pub bytes: u64,
+    /// The highest number of a database that has keys.
+    pub database: Option<u32>,
+    /// Who may log in at the primary. `None` while it does not answer: that is looked at again before a copy begins.
+    pub access: Option<Access>,
+}
+
+impl GroupData {
+    /// The data of a group, as its primary reports it.
+    pub fn of(primary: Option<&Sighting>) -> Self {
+        let facts = primary.and_then(|sighting| sighting.facts.as_ref());
+        let info = primary
+            .and_then(|sighting| sighting.info.as_deref())
+            .unwrap_or_default();
+        Self {
+            release: facts.map(|facts| facts.release.clone()).unwrap_or_default(),
+            bytes: facts.map_or(0, |facts| facts.memory.used),
+            database: databases(&String::from_utf8_lossy(info)).into_keys().max(),
+            access: None,
+        }
+    }
+}
+
+/// What speaks against the instances that a group is to have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Objections {
+    /// A reason a line.
+    pub lines: Vec<String>,
+    /// Instances with keys that may be discarded, if an operator says so.
+    pub with_keys: Vec<Address>,
+}
+
+impl From<String> for Objections {
+    fn from(line: String) -> Self {
+        Self {
+            lines: vec![line],
+            with_keys: Vec::new(),
+        }
+    }
+}
+
+/// Checks which instances a group is to have: those that join (and, of them, those whose data may be discarded), and those that
+/// leave.
+pub fn check_members(
+    state: &State,
+    group: &Group,
+    (joining, discard): (&BTreeSet<Address>, &BTreeSet<Address>),
+    leaving: &BTreeSet<Address>,
+    newcomers: &Newcomers,
+    data: &GroupData,
+) -> Result<NewMembers, Objections> {
+    let known = state.membership(group.id);
+    let mut new = NewMembers {
+        on: known.map_or(0, |known| known.version),
+        joining: BTreeMap::new(),
+        leaving: leaving.clone(),
+        ..NewMembers::default()
+    };
+    let (mut lines, mut with_keys) = (Vec::new(), Vec::new());
+    for address in joining {
+        let before = known.and_then(|known| known.joining.get(address));
+        if let Some(before) = before.filter(|_| !discard.contains(address)) {
+            // It is on its way already.
+            new.joining.insert(*address, before.clone());
+            continue;
+        }
+        match faults(
+            state,
+            group,
+            *address,
+            discard.contains(address),
+            newcomers.get(address),
+            data,
+        ) {
+            Ok(process) => _ = new.joining.insert(*address, process),
+            Err(faults) => {
+                lines.push(format!("{address} cannot join {}:", group.name));
+                lines.extend(faults.lines.into_iter().map(|fault| format!("  {fault}")));
+                with_keys.extend(faults.with_keys);
+            }
+        }
+    }
+    let wanted: BTreeSet<Address> = group
+        .members
+        .keys()
+        .filter(|address| !leaving.contains(address))
+        .copied()
+        .collect();
+    let wanted: BTreeSet<Address> = wanted.union(joining).copied().collect();
+    if wanted.len() < group.members.len().min(2) {
+        lines.push(format!(
+            "{} would have no replica left: add an instance first",
+            group.name
+        ));
+    } else if hosts(wanted.iter()) < hosts(group.members.keys()).min(wanted.len()) {
+        let hosts = count(hosts(wanted.iter()) as u64, "host");
+        lines.push(format!("{} would stand on {hosts}: fewer than now", group.name));
+    }
+    if lines.is_empty() {
+        return Ok(new);
+    }
+    Err(Objections { lines, with_keys })
+}
+
+fn hosts<'a>(instances: impl Iterator<Item = &'a Address>) -> usize {
+    instances.map(|address| address.ip).collect::<BTreeSet<IpAddr>>().len()
+}
+
+/// What speaks against one instance; the process that may join if there is nothing.
+fn faults(
+    state: &State,
+    group: &Group,
+    address: Address,
+    may_discard: bool,
+    found: Option<&Result<NewcomerInfo, AskError>>,
+    data: &GroupData,
+) -> Result<Joining, Objections> {
+    let owner = state.group_at(address).map(|other| &other.name);
+    let joins = state.outsider(address).filter(|id| {
+        let membership = state.membership(*id);
+        *id != group.id && membership.is_some_and(|membership| membership.joining.contains_key(&address))
+    });
+    let joins = joins.and_then(|id| state.group(id)).map(|other| &other.name);
+    if let Some(other) = owner.or(joins) {
+        return Err(format!("it belongs to group {other}").into());
+    }
+    let NewcomerInfo {
+        facts,
+        max_memory,
+        databases,
+        access,
+        ..
+    } = match found {
+        Some(Ok(found)) => found,
+        Some(Err(error)) => return Err(unasked(group, error).into()),
+        None => return Err("it was not asked".to_owned().into()),
+    };
+    let mut faults = Vec::new();
+    if facts.loading {
+        faults.push("it is still loading its data".to_owned());
+    }
+    let follows_group = follows(group, facts).is_some();
+    let is_given_up = may_discard || defects::is_on(Mutation::JoinsWithOtherData);
+    let mut with_keys = Vec::new();
+    if facts.keys > 0 && !is_given_up && !follows_group {
+        with_keys.push(address);
+        faults.push(format!("it holds {}", count(facts.keys, "key")));
+    }
+    if facts.keys > 0 && may_discard && !follows_group && !facts.run_id.is_drawn() {
+        // After a restart other data would be taken for the data that the operator has seen.
+        faults.push(format!(
+            "it holds {}, and has no run id to recognise its process by: empty it yourself",
+            count(facts.keys, "key")
+        ));
+    }
+    if facts.cluster_enabled {
+        faults.push(format!("it {}", RedisCluster::NO_GROUP));
+    }
+    if facts.role == Role::Replica && !follows_group && !facts.is_detached() {
+        let (host, port) = (&facts.primary_host, facts.primary_port);
+        faults.push(format!("it follows {host}:{port}: make it a master first"));
+    }
+    if !(facts.replicas.is_empty() && facts.named_replicas.is_empty()) {
+        faults.push("it has replicas".to_owned());
+    }
+    let is_same = |member: &&Address| {
+        let run_id = group.members.get(*member).and_then(|member| member.run_id.as_ref());
+        facts.run_id.is_drawn() && run_id == Some(&facts.run_id)
+    };
+    if let Some(member) = group.members.keys().find(is_same) {
+        faults.push(format!("it is the same instance as {member}"));
+    }
+    if let Some(other) = Elsewhere::run_id(state, group.id, &facts.run_id) {
+        faults.push(format!("it is an instance of group {other}, under another address"));
+    }
+    if state.is_drained(address.ip) {
+        faults.push("its host is drained".to_owned());
+    }
+    if *max_memory > 0 && *max_memory < data.bytes {
+        let (has, needs) = (data_size(*max_memory), data_size(data.bytes));
+        faults.push(format!("its maxmemory is {has}, and the group has {needs} of data"));
+    }
+    if let (Some(has), Some(used)) = (*databases, data.database)
+        && used >= has
+    {
+        faults.push(format!(
+            "it has {}, and the group has keys in database {used}: set databases in its configuration file",
+            count(has.into(), "database")
+        ));
+    }
+    if !facts.release.can_follow(&data.release) {
+        let (its, primarys) = (&facts.release, data.release.beside(&facts.release));
+        faults.push(format!("it runs {its}, and the primary {primarys}"));
+    }
+    if let Some(primary) = &data.access
+        && let Err(found) = admission(group, primary, access)
+    {
+        faults.extend(found);
+    }
+    if !faults.is_empty() {
+        return Err(Objections {
+            lines: faults,
+            with_keys,
+        });
+    }
+    Ok(Joining {
+        run_id: facts.run_id.clone(),
+        may_discard,
+        copies: false,
+    })
+}
+
+/// Why an instance could not be asked, and what to do where its login or TLS is likely to be the cause.
+fn unasked(group: &Group, error: &AskError) -> String {
+    let why = error.predicate();
+    let by = match (error.kind, group.config.tls) {
+        (AskErrorKind::Denied, _) => {
+            return format!(
+                "it {why}: give it the login and the certificates that the other instances of the group have"
+            );
+        }
+        // With TLS a timeout does not mean that it is down: a port without TLS may leave the handshake unanswered.
+        (AskErrorKind::ConnectionRefused, _) | (AskErrorKind::TimedOut, false) => return format!("it {why}"),
+        (_, true) => "by TLS",
+        (_, false) => "without TLS",
+    };
+    format!("it {why}: the nodes connect {by}, as to the other instances of the group")
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::{ADDRESSES, facts, member};
+    use cfgserver_model::{GroupName, RunId, Timestamp};
+    use cfgserver_state::{Command, Entry, apply};
+
+    use super::*;
+
+    const NEW: Address = ADDRESSES[2];
+
+    /// A group with a primary and a replica.
+    fn state() -> State {
+        let mut state = State::default();
+        let mut done = |command| _ = apply(&mut state, &Entry::new(command, Timestamp(1)));
+        done(Command::Monitor {
+            name: GroupName::new("orders").unwrap(),
+            primary: ADDRESSES[0],
+            host: None,
+            quorum: 1,
+            settings: Vec::new(),
+        });
+        let group = state.group_named("orders").unwrap().clone();
+        let members = BTreeMap::from([(ADDRESSES[0], member("a")), (ADDRESSES[1], member("b"))]);
+        let command = Command::Learn {
+            group: group.id,
+            on: group.version,
+            members,
+        };
+        apply(&mut state, &Entry::new(command, Timestamp(1)));
+        state
+    }
+
+    fn checked(
+        state: &State,
+        found: NewcomerInfo,
+        discard: bool,
+        leaving: &[Address],
+    ) -> Result<NewMembers, Objections> {
+        let group = state.group_named("orders").unwrap();
+        let joining = BTreeSet::from([NEW]);
+        let discard = if discard { joining.clone() } else { BTreeSet::new() };
+        let data = GroupData {
+            release: ServerRelease::redis("7.0.15"),
+            bytes: 13 << 30,
+            database: Some(4),
+            access: None,
+        };
+        let newcomers = BTreeMap::from([(NEW, Ok(found))]);
+        let leaving = leaving.iter().copied().collect();
+        check_members(state, group, (&joining, &discard), &leaving, &newcomers, &data)
+    }
+
+    #[test]
+    fn all_that_speaks_against_an_instance_is_named_at_once() {
+        let mut facts = facts("new", Role::Primary);
+        (facts.keys, facts.release) = (1_204, ServerRelease::redis("6.2.14"));
+        let found = NewcomerInfo {
+            max_memory: 4 << 30,
+            databases: Some(4),
+            ..NewcomerInfo::from(facts)
+        };
+        let against = checked(&state(), found, false, &[]).unwrap_err();
+        let expected = [
+            format!("{NEW} cannot join orders:"),
+            "  it holds 1204 keys".to_owned(),
+            "  its maxmemory is 4.0 GiB, and the group has 13.0 GiB of data".to_owned(),
+            "  it has 4 databases, and the group has keys in database 4: set databases in its configuration file"
+                .to_owned(),
+            "  it runs Redis 6.2.14, and the primary 7.0.15".to_owned(),
+        ];
+        assert_eq!((against.lines, against.with_keys), (expected.to_vec(), vec![NEW]));
+    }
+
+    #[test]
+    fn data_is_discarded_only_in_a_process_that_can_be_recognised() {
+        let mut facts = facts("new", Role::Primary);
+        facts.run_id = RunId::substitute(6379, None);
+        let found = |facts: &Facts| NewcomerInfo::from(facts.clone());
+        let refused = checked(&state(), found(&facts), true, &[]).unwrap_err();
+        assert!(
+            refused.lines[1].contains("no run id") && refused.with_keys.is_empty(),
+            "{refused:?}"
+        );
+        facts.keys = 0;
+        assert!(checked(&state(), found(&facts), true, &[]).is_ok());
+    }
+
+    #[test]
+    fn data_is_discarded_only_where_that_is_named_and_a_group_keeps_a_replica() {
+        let found = NewcomerInfo::from(facts("new", Role::Primary));
+        let new = checked(&state(), found.clone(), true, &[ADDRESSES[0]]).unwrap();
+        assert!(new.joining[&NEW].may_discard);
+        assert_eq!(new.leaving, BTreeSet::from([ADDRESSES[0]]));
+        let none = checked(&state(), found, true, &[ADDRESSES[0], ADDRESSES[1]]).unwrap_err();
+        assert!(none.lines[0].contains("no replica left"), "{none:?}");
+    }
+}

@@ -1,0 +1,252 @@
+//! Groups whose instances change, as `CFG CHANGES` shows them.
+
+use cfgserver_model::text::{are, data_size, part_of, span};
+use cfgserver_model::{Address, Age, Facts, Group, Membership, Revision, Role, Timestamp, is_default};
+use cfgserver_state::State;
+use serde::{Deserialize, Serialize};
+
+/// A group whose instances are not yet as wanted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct MembersRow {
+    /// Its name.
+    pub group: String,
+    /// The revision of the last step.
+    pub revision: Revision,
+    /// How far it is.
+    pub phase: MembersPhase,
+    /// Its primary now.
+    pub primary: String,
+    /// The instances that it is to have.
+    pub wanted: Vec<String>,
+    /// Those that have yet to join.
+    pub joining: Vec<String>,
+    /// Those that have yet to leave.
+    pub leaving: Vec<String>,
+    /// The members from which copies are on their way.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sources: Vec<String>,
+    /// How much of the data the instances that join have.
+    #[serde(skip_serializing_if = "is_default")]
+    pub copied_bytes: u64,
+    /// How much they are to have; 0 while that is not known.
+    #[serde(skip_serializing_if = "is_default")]
+    pub total_bytes: u64,
+    /// The part of its copy that the slowest of those has loaded that are loading it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loaded_percent: Option<u8>,
+    /// What the next step waits for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<String>,
+    /// For how long nothing has moved on.
+    pub waits_ms: Age,
+}
+
+/// How far a group is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MembersPhase {
+    /// Instances have yet to copy the data.
+    #[default]
+    Waiting,
+    /// Copies are on their way.
+    Copying,
+    /// All copies are there: the primary moves next.
+    Copied,
+    /// The primary is where it is to be: other instances leave.
+    Leaving,
+    /// No further step until an operator resumes the group.
+    Held,
+}
+
+/// An instance that belongs to no group any more, and keeps its memory until its owner stops it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct UnusedRow {
+    /// Its address.
+    pub instance: String,
+    /// The group that it has left.
+    pub group: String,
+    /// When that was: milliseconds since 1970.
+    pub since_ms: Timestamp,
+}
+
+fn texts<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> Vec<String> {
+    addresses.into_iter().map(ToString::to_string).collect()
+}
+
+impl MembersRow {
+    fn new(group: &Group, membership: &Membership) -> Self {
+        let stays = |address: &&Address| !membership.leaving.contains(address);
+        let phase = if membership.held.is_some() {
+            MembersPhase::Held
+        } else if !membership.joining.is_empty() {
+            MembersPhase::Waiting
+        } else if membership.leaving.contains(&group.primary) {
+            MembersPhase::Copied
+        } else {
+            MembersPhase::Leaving
+        };
+        Self {
+            group: group.name.to_string(),
+            revision: membership.version,
+            phase,
+            primary: group.primary.to_string(),
+            wanted: texts(group.members.keys().filter(stays).chain(membership.joining.keys())),
+            joining: texts(membership.joining.keys()),
+            leaving: texts(&membership.leaving),
+            waits: membership.held.iter().map(ToString::to_string).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// How much of the data is yet to copy.
+    pub fn lacked_bytes(&self) -> u64 {
+        self.total_bytes.saturating_sub(self.copied_bytes)
+    }
+
+    /// Adds an instance that joins. `facts` is its INFO, and `data` the size of what it copies.
+    pub(crate) fn add_copy(&mut self, facts: Option<&Facts>, data: u64) {
+        self.total_bytes += data;
+        let Some(facts) = facts.filter(|facts| facts.role == Role::Replica) else {
+            return;
+        };
+        let is_whole = facts.primary_link_up;
+        self.copied_bytes += if is_whole { data } else { facts.copied.of(data) };
+        let loaded = [self.loaded_percent, facts.loaded_percent];
+        self.loaded_percent = loaded.into_iter().flatten().min();
+    }
+
+    /// `: 10.6 of 12.1 GiB, 40 % loaded, 106 s`
+    fn progress(&self) -> String {
+        let copied = match self.total_bytes {
+            0 => String::new(),
+            total => format!(": {}", part_of(self.copied_bytes, total)),
+        };
+        let loaded = self.loaded_percent.map(|percent| format!(", {percent} % loaded"));
+        format!("{copied}{}, {}", loaded.unwrap_or_default(), span(self.waits_ms))
+    }
+
+    /// Everything about this group, for people.
+    pub fn details(&self) -> Vec<String> {
+        let mut now = vec![format!("{} primary", self.primary)];
+        if !self.joining.is_empty() {
+            let verb = if self.sources.is_empty() {
+                "has yet to copy"
+            } else {
+                "copies"
+            };
+            let sources = match self.sources.as_slice() {
+                [] => "the data".to_owned(),
+                some => some.join(", "),
+            };
+            now.extend(self.joining.iter().map(|address| format!("{address} {verb} {sources}")));
+            if self.copied_bytes > 0 {
+                now.push(format!("{} are there", part_of(self.copied_bytes, self.total_bytes)));
+            }
+        }
+        let mut next = Vec::new();
+        if !self.joining.is_empty() {
+            next.push("wait until all copies are in sync".to_owned());
+        }
+        if self.leaving.contains(&self.primary) {
+            next.push("switch the primary, wait until the proxies follow".to_owned());
+        }
+        if !self.leaving.is_empty() {
+            next.push(format!("detach {}", self.leaving.join(" and ")));
+        }
+        let mut lines = vec![
+            format!("wanted: {} (revision {})", self.wanted.join(", "), self.revision),
+            format!("now: {}", now.join("; ")),
+            format!("next: {}", next.join(", ")),
+        ];
+        lines.extend(self.waits.iter().map(|why| self.held_line(why)));
+        lines.push(format!("to stop here: CFG CHANGES CANCEL {}", self.group));
+        lines
+    }
+
+    fn held_line(&self, why: &str) -> String {
+        match self.phase {
+            MembersPhase::Held => format!("HELD {}: {}: {why}", span(self.waits_ms), self.group),
+            _ => format!("waits: {}: {why}", self.group),
+        }
+    }
+}
+
+/// The groups whose instances change, as that is committed.
+pub(crate) fn members_rows(state: &State) -> Vec<MembersRow> {
+    let active = state.memberships().filter(|(_, membership)| membership.is_active());
+    let rows = active.filter_map(|(id, membership)| Some(MembersRow::new(state.group(*id)?, membership)));
+    rows.collect()
+}
+
+pub(crate) fn unused_rows(state: &State) -> Vec<UnusedRow> {
+    let rows = state.memberships().flat_map(|(id, membership)| {
+        let group = state.group(*id).map(|group| group.name.to_string()).unwrap_or_default();
+        let left = membership.left.iter().filter(|(_, left)| left.was_member);
+        left.map(move |(address, left)| UnusedRow {
+            instance: address.to_string(),
+            group: group.clone(),
+            since_ms: left.at,
+        })
+    });
+    rows.collect()
+}
+
+/// A length of time that is an estimate: in whole minutes, if it has any.
+fn about(ms: Age) -> String {
+    let unit = if ms < 60_000 { 1_000 } else { 60_000 };
+    span(ms.div_ceil(unit) * unit)
+}
+
+/// The groups whose instances change, for people: the worst first, equal things in one line.
+pub(crate) fn group_lines(rows: &[MembersRow], left_ms: Option<Age>) -> Vec<String> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let of = |phase: MembersPhase| rows.iter().filter(move |row| row.phase == phase);
+    let counts = [
+        (MembersPhase::Copying, "copying"),
+        (MembersPhase::Copied, "copied"),
+        (MembersPhase::Leaving, "leaving the old instances"),
+        (MembersPhase::Waiting, "waiting"),
+        (MembersPhase::Held, "held"),
+    ];
+    let counts = counts.map(|(phase, word)| (of(phase).count(), word));
+    let counts: Vec<String> = counts
+        .iter()
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, word)| format!("{number} {word}"))
+        .collect();
+    let groups_are = are(rows.len() as u64, "group");
+    let lacked = match rows.iter().map(MembersRow::lacked_bytes).sum() {
+        0 => String::new(),
+        bytes => format!("; {} left to copy", data_size(bytes)),
+    };
+    let left = left_ms
+        .map(|ms| format!(", about {} left", about(ms)))
+        .unwrap_or_default();
+    let counts = counts.join(", ");
+    let mut lines = vec![format!("{groups_are} not yet as wanted: {counts}{lacked}{left}")];
+    lines.extend(of(MembersPhase::Held).flat_map(|row| row.waits.iter().map(|why| row.held_line(why))));
+    lines.extend(of(MembersPhase::Copying).map(|row| {
+        let (sources, targets) = (row.sources.join(", "), row.joining.join(", "));
+        format!("copying: {}: {sources} -> {targets}{}", row.group, row.progress())
+    }));
+    let copied: Vec<&str> = of(MembersPhase::Copied).map(|row| row.group.as_str()).collect();
+    if !copied.is_empty() {
+        lines.push(format!("copied, the next to switch: {}", copied.join(", ")));
+    }
+    // Many groups wait for the same.
+    let mut reasons: std::collections::BTreeMap<&str, Vec<&str>> = std::collections::BTreeMap::new();
+    for row in rows.iter().filter(|row| row.phase != MembersPhase::Held) {
+        for why in &row.waits {
+            reasons.entry(why).or_default().push(&row.group);
+        }
+    }
+    lines.extend(reasons.into_iter().map(|(why, groups)| match groups.as_slice() {
+        [one] => format!("waits: {one}: {why}"),
+        several => format!("waits: {} groups: {why}", several.len()),
+    }));
+    lines
+}

@@ -1,0 +1,88 @@
+//! Where the primary of a group should be: one answer to all that is wanted of it.
+//!
+//! | what is wanted, the strongest first | record |
+//! |---|---|
+//! | an operator takes the instance out of the group | [`Membership::leaving`](cfgserver_model::Membership) |
+//! | no primary on a drained host | [`Drain`](cfgserver_model::Drain) |
+//! | back on the host that was drained | [`Drain::primaries`](cfgserver_model::Drain) |
+//! | primaries spread over hosts and zones | [`Group::wish`] |
+//!
+//! The next primary fulfils the wish that moves it and all stronger ones. A weaker wish waits while a stronger one is open.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Group, GroupId, Sighting};
+use cfgserver_state::State;
+
+use super::instances::GroupView;
+
+/// What is wanted of the place of a primary, the strongest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Wish {
+    /// Away from an instance that leaves the group.
+    Leave,
+    /// Away from a drained host.
+    Drain,
+    /// Back on this instance, whose host was drained.
+    Return(Address),
+    /// On this instance, which evens out the hosts.
+    Spread(Address),
+}
+
+impl Wish {
+    /// The strongest open wish for a group; `None` if its primary is where it should be.
+    pub(super) fn strongest(state: &State, group: &Group) -> Option<Self> {
+        let primary = group.primary;
+        if leaves(state, group.id, primary) {
+            return Some(Self::Leave);
+        }
+        if state.has_drained(group, primary) {
+            return Some(Self::Drain);
+        }
+        let returning = state.drains().filter(|(_, drain)| !drain.is_in_force());
+        let mut taken = returning.filter_map(|(_, drain)| drain.primaries.get(&group.id));
+        let back = taken.find(|taken| taken.address != primary);
+        let wish = || group.wish.as_ref().map(|wish| Self::Spread(wish.to));
+        back.map(|taken| Self::Return(taken.address)).or_else(wish)
+    }
+
+    /// The next primary, or why there is none now.
+    pub(super) fn destination(self, look: GroupView<'_>) -> Result<Address, String> {
+        let (state, group) = (look.state, look.group);
+        let successors = look.successors();
+        let is_free = |address: &Address| !state.has_drained(group, *address);
+        let stays = |address: &Address| !leaves(state, group.id, *address);
+        let found = match self {
+            Self::Leave => {
+                let best = successors.best_of(|address| stays(address) && is_free(address));
+                // The group may move to another region.
+                best.or_else(|| look.abroad(|address| stays(address) && is_free(address)))
+            }
+            // A drained host is emptied even if only an instance that leaves can take over.
+            Self::Drain => {
+                let best = successors.best_of(|address| stays(address) && is_free(address));
+                best.or_else(|| successors.best_of(is_free))
+            }
+            Self::Return(to) | Self::Spread(to) => match look.against(to) {
+                Some(why) => return Err(format!("{to} {why}")),
+                None if !may_lead(state, group, to) => return Err(format!("{to} is to have no primary now")),
+                None => Some(to),
+            },
+        };
+        found.ok_or_else(|| successors.against())
+    }
+}
+
+/// Whether an instance may become the primary for a wish that is weaker than those about instances and hosts.
+pub(super) fn may_lead(state: &State, group: &Group, address: Address) -> bool {
+    !leaves(state, group.id, address) && !state.has_drained(group, address)
+}
+
+/// Whether an instance is to leave its group.
+fn leaves(state: &State, group: GroupId, address: Address) -> bool {
+    let membership = state.membership(group);
+    membership.is_some_and(|membership| membership.leaving.contains(&address))
+}
+
+/// What one node sees of the instances of a group.
+pub(super) type Seen = BTreeMap<Address, Sighting>;

@@ -1,0 +1,257 @@
+//! What a drain does and costs, or why it cannot be: the reply to `CFG DRAIN`, and its words for people.
+
+use cfgserver_model::text::{amount, count, count_that, have, span};
+use cfgserver_model::{Age, is_default};
+use serde::{Deserialize, Serialize};
+
+use super::DrainRequest;
+
+/// How many rows an obstacle shows.
+const ROWS_SHOWN: usize = 10;
+
+/// What a drain does and costs, or why it cannot be.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct DrainPlan {
+    pub hosts: Vec<String>,
+    /// What speaks against it, and was not accepted.
+    pub refused: Vec<Obstacle>,
+    /// Instances on the hosts.
+    pub instances: u64,
+    /// How many of them are primaries.
+    pub primaries: u64,
+    /// Primaries that can move.
+    pub moves: u64,
+    /// How many of them move at the same time.
+    pub moves_at_once: u64,
+    /// Groups that have a single copy while the hosts are away.
+    pub one_copy: u64,
+    /// How many of the moves are those of shards of Redis Clusters.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shard_moves: u64,
+    /// Shards that have a single copy while the hosts are away.
+    #[serde(skip_serializing_if = "is_default")]
+    pub one_copy_shards: u64,
+    /// Proxies that use the groups.
+    pub proxies: u64,
+    /// How many of them restart for a new primary.
+    pub restarts: u64,
+    /// How long the writes fit into the smallest backlog; `None` if that is not known.
+    pub backlog_ms: Option<Age>,
+    /// Memory of the instances on the hosts: what full copies would transfer.
+    pub data_bytes: u64,
+    /// The same for people, once that is added. `CFG DRAIN` does not have it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Obstacle {
+    pub kind: ObstacleKind,
+    /// Where, and why.
+    pub rows: Vec<(String, String)>,
+}
+
+/// What speaks against a drain, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ObstacleKind {
+    /// Planned work is off or paused.
+    PlannedWork,
+    /// Nothing is known of the host.
+    UnknownHost,
+    /// The nodes of cfgserver would lose their majority.
+    Majority,
+    /// A Redis Cluster would lose the majority of its primaries.
+    ShardMajority,
+    /// No instance elsewhere has the data and could be the primary.
+    NoReplica,
+    /// The group is left to others, or has other troubles.
+    LeftAlone,
+    /// The primary would refuse writes without the host.
+    MinReplicas,
+    /// The next primary would refuse writes, because its last snapshot failed.
+    FailedSnapshot,
+    /// The next primary would refuse clients that log in at the present one.
+    MissingUsers,
+    /// The primary may refuse writes without the host: the nodes may not read its settings.
+    UnreadSettings,
+    /// A proxy would go on sending requests to the former primary.
+    SilentProxy,
+    /// The primary cannot hold writes back while it hands over.
+    OldRedis,
+    /// An instance would need a full copy when it is back.
+    FullCopies,
+}
+
+impl ObstacleKind {
+    /// Whether the operator accepts it.
+    pub(super) fn is_accepted(self, request: &DrainRequest) -> bool {
+        match self {
+            Self::ShardMajority | Self::NoReplica | Self::LeftAlone => request.partly,
+            Self::OldRedis => request.write_loss,
+            Self::FullCopies => request.full_copies,
+            Self::PlannedWork
+            | Self::UnknownHost
+            | Self::Majority
+            | Self::MinReplicas
+            | Self::FailedSnapshot
+            | Self::MissingUsers
+            | Self::UnreadSettings
+            | Self::SilentProxy => false,
+        }
+    }
+}
+
+impl DrainPlan {
+    /// Why the hosts cannot be drained, and what to type; empty if they can.
+    pub fn refusal(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for obstacle in &self.refused {
+            let number = obstacle.rows.len() as u64;
+            lines.push(self.headline(obstacle.kind, number));
+            let rows = obstacle.rows.iter().filter(|(what, _)| !what.is_empty());
+            lines.extend(rows.take(ROWS_SHOWN).map(|(what, why)| format!("  {what}  {why}")));
+            if obstacle.rows.len() > ROWS_SHOWN {
+                lines.push(format!("  and {} more (--json)", obstacle.rows.len() - ROWS_SHOWN));
+            }
+            lines.extend(self.way_out(obstacle.kind));
+        }
+        lines
+    }
+
+    pub fn refusal_line(&self) -> String {
+        let lines = self.refusal();
+        let lines: Vec<&str> = lines.iter().map(|line| line.trim().trim_end_matches('.')).collect();
+        lines.join("; ")
+    }
+
+    fn headline(&self, kind: ObstacleKind, number: u64) -> String {
+        let hosts = self.hosts.join(", ");
+        let is = |noun| count(number, noun);
+        let why = match kind {
+            ObstacleKind::PlannedWork => "planned work is off or paused.".to_owned(),
+            ObstacleKind::UnknownHost => "the cluster does not know it.".to_owned(),
+            ObstacleKind::Majority => "the nodes of cfgserver would lose their majority.".to_owned(),
+            ObstacleKind::ShardMajority => format!("{} would have no majority.", is("Redis Cluster")),
+            ObstacleKind::NoReplica if self.primaries >= number => {
+                let verb = if number == 1 { "has" } else { "have" };
+                let all = count(self.primaries, "primary");
+                format!("{number} of its {all} {verb} no replica that can take over.")
+            }
+            ObstacleKind::NoReplica => format!("{} would have no primary.", is("group")),
+            ObstacleKind::LeftAlone => format!("planned work leaves {} alone.", is("group")),
+            ObstacleKind::MinReplicas | ObstacleKind::FailedSnapshot => {
+                format!("{} would refuse writes.", is("group"))
+            }
+            ObstacleKind::MissingUsers => format!("{} would refuse clients.", is("group")),
+            ObstacleKind::UnreadSettings => format!("{} could refuse writes.", is("group")),
+            ObstacleKind::SilentProxy => format!("{} would not follow.", is("proxy")),
+            ObstacleKind::OldRedis => format!("{} could lose acknowledged writes.", is("group")),
+            ObstacleKind::FullCopies => format!("{} would need a full copy after a reboot.", is("instance")),
+        };
+        format!("{hosts} cannot be drained: {why}")
+    }
+
+    fn way_out(&self, kind: ObstacleKind) -> Option<String> {
+        let text = match kind {
+            ObstacleKind::PlannedWork => "To let it go on: cfgserver changes resume",
+            ObstacleKind::UnknownHost | ObstacleKind::ShardMajority => return None,
+            ObstacleKind::Majority => {
+                "Without a majority nothing fails over anywhere. Wait until the other host is back, or add a node elsewhere \
+                 first (CFG NODE ADD)."
+            }
+            ObstacleKind::NoReplica | ObstacleKind::LeftAlone if self.moves == 0 => return None,
+            ObstacleKind::NoReplica | ObstacleKind::LeftAlone => {
+                let others = count(self.moves, "primary");
+                return Some(format!(
+                    "{others} can move: --partly. The host must not be rebooted then."
+                ));
+            }
+            ObstacleKind::MinReplicas => "Lower min-replicas-to-write of these instances first.",
+            ObstacleKind::FailedSnapshot => {
+                "Give their disks some space, then BGSAVE on these instances. Or: CONFIG SET stop-writes-on-bgsave-error no"
+            }
+            ObstacleKind::MissingUsers => {
+                "Redis replicates neither users nor requirepass: set both on all instances (ACL SETUSER, CONFIG SET), or delete users that \
+                 are not needed."
+            }
+            ObstacleKind::UnreadSettings => {
+                "Allow +config|get to the user of the nodes on these instances, or set min-replicas-to-write to 0 there."
+            }
+            ObstacleKind::SilentProxy => {
+                "Start its agent. If the proxy is gone: cfgserver forget-proxy ADDRESS. To drain all the same: --ignore-proxy ADDRESS"
+            }
+            ObstacleKind::OldRedis => "If the last writes may be lost: --allow-write-loss",
+            ObstacleKind::FullCopies => "If they may copy all their data: --full-copies",
+        };
+        Some(text.to_owned())
+    }
+
+    /// What happens, and what it costs.
+    pub fn summary(&self) -> Vec<String> {
+        let (hosts, instances) = (self.hosts.join(", "), count(self.instances, "instance"));
+        let mut lines = vec![match self.primaries {
+            0 => format!("{hosts}: {instances}, none of them a primary"),
+            1 => format!("{hosts}: {instances}, one of them a primary"),
+            some => format!("{hosts}: {instances}, {some} of them primaries"),
+        }];
+        if self.moves > 0 {
+            let steps = (self.moves - self.shard_moves).div_ceil(self.moves_at_once.max(1));
+            let proxies = match self.proxies {
+                0 => String::new(),
+                some => {
+                    let steps = count(steps, "step");
+                    format!("; {} in {steps}{}", proxies_follow(some), by_restarts(self.restarts))
+                }
+            };
+            let shards = in_redis_clusters(self.shard_moves);
+            lines.push(format!(
+                "  {} to move, {} at a time, clients wait up to 0.1 s each{proxies}{shards}",
+                count(self.moves, "primary"),
+                self.moves_at_once
+            ));
+        }
+        match self.one_copy {
+            0 => {}
+            1 => lines.push("  1 group has one copy until the host is back".to_owned()),
+            some => lines.push(format!("  {} one copy until the host is back", have(some, "group"))),
+        }
+        if self.one_copy_shards > 0 {
+            lines.push(format!(
+                "  {} one copy until the host is back",
+                have(self.one_copy_shards, "shard")
+            ));
+        }
+        if let Some(ms) = self.backlog_ms {
+            let size = amount(self.data_bytes).map_or_else(String::new, |size| format!(" ({size})"));
+            lines.push(format!(
+                "  the backlogs last about {}; if it takes longer, {instances} copy all their data{size}",
+                span(ms)
+            ));
+        }
+        lines
+    }
+}
+/// How many of the moves are those of shards, as the end of a sentence.
+pub(super) fn in_redis_clusters(moves: u64) -> String {
+    match moves {
+        0 => String::new(),
+        some => format!("; {some} of them in Redis Clusters, in each one after the other"),
+    }
+}
+
+/// `2 proxies follow`
+pub(super) fn proxies_follow(proxies: u64) -> String {
+    count_that(proxies, "proxy", ["follows", "follow"])
+}
+
+/// What the clients of proxies notice that restart for a new primary, as the end of a sentence.
+pub(super) fn by_restarts(restarts: u64) -> String {
+    match restarts {
+        0 => String::new(),
+        1 => ", one by a restart: its clients connect again".to_owned(),
+        some => format!(", {some} by restarts: their clients connect again"),
+    }
+}

@@ -1,0 +1,35 @@
+//! Primaries move to another region: as a planned switch while both are well, or as a takeover when one is lost.
+//!
+//! A switch gives each group a wish, as `CFG BALANCE` does. A takeover moves nothing itself: it lets automatic failovers leave the lost
+//! region.
+
+mod switch;
+mod takeover;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::pools::{Joined, PoolName};
+use cfgserver_state::State;
+pub use switch::{SwitchPlan, SwitchRequest, check_switch};
+pub use takeover::{TakeoverPlan, TakeoverRequest, check_takeover};
+
+/// Groups that stay where they are, by reason.
+pub type Staying = BTreeMap<String, Vec<String>>;
+
+/// The joined pools that are meant and have a side in a region that does not decide yet.
+fn turning_to(state: &State, region: &str, is_meant: impl Fn(&PoolName, &Joined) -> bool) -> BTreeSet<PoolName> {
+    let all = state.joins().pools.iter();
+    let turning =
+        all.filter(|(name, joined)| joined.side_in(region) == Some(1 - joined.decider) && is_meant(name, joined));
+    turning.map(|(name, _)| name.clone()).collect()
+}
+
+fn deciding_line(joined: &BTreeSet<PoolName>, region: &str) -> Option<String> {
+    let names = Vec::from_iter(joined.iter().map(PoolName::as_str)).join(", ");
+    (!joined.is_empty())
+        .then(|| format!("joined {names}: {region} decides from now on; no write waits, and no proxy restarts"))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

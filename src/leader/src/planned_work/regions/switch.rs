@@ -1,0 +1,306 @@
+//! `CFG REGION SWITCH` and `HOME`: what moves to another region, and all that speaks against it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::pools::{Joined, PoolName};
+use cfgserver_model::text::{count, count_that};
+use cfgserver_model::{Address, Group, GroupId, GroupName, Instant, PrimaryWish, Times, is_default};
+use cfgserver_state::{Regions, State};
+use serde::{Deserialize, Serialize};
+
+use super::Staying;
+use crate::planned_work::instances::GroupView;
+use crate::planned_work::placement::may_lead;
+use crate::planned_work::plan::{by_restarts, proxies_follow};
+use crate::planned_work::watch::fleet::Reasons;
+use crate::planned_work::wishes::{check_group, refusals, wishes_end};
+use crate::planned_work::{InstanceSettings, Observed};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct SwitchRequest {
+    /// The region that gets the primaries.
+    pub to: String,
+    /// Instead, each primary moves to the home of its pool.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub home: bool,
+    /// Only those of these pools and groups; all if neither is named.
+    pub pools: BTreeSet<PoolName>,
+    pub groups: BTreeSet<GroupName>,
+    /// Only look.
+    pub check: bool,
+    /// Move what can move, and leave the rest.
+    pub partly: bool,
+    pub reason: String,
+}
+
+/// What a switch does, or why it cannot be: the reply to `CFG REGION SWITCH`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct SwitchPlan {
+    /// Empty for `HOME`.
+    pub to: String,
+    /// Why nothing may move now.
+    pub refused: Vec<String>,
+    /// Groups whose primary moves.
+    pub moves: u64,
+    /// Groups that stay where they are, by reason. Without `PARTLY` nothing moves then.
+    pub stays: Staying,
+    /// Groups whose earlier switch to another region ends.
+    pub taken_back: u64,
+    /// Joined pools whose side in the region decides from now on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub joined: BTreeSet<PoolName>,
+    /// Proxies that use the groups.
+    pub proxies: u64,
+    /// How many of them restart for a new primary.
+    pub restarts: u64,
+    /// The nodes in the region, and all.
+    pub nodes: (u64, u64),
+}
+
+/// Looks for everything that speaks against a switch. The second value begins it.
+pub fn check_switch(
+    state: &State,
+    request: &SwitchRequest,
+    seen: &dyn Observed,
+    settings: &BTreeMap<Address, InstanceSettings>,
+    times: Times,
+    now: Instant,
+) -> (SwitchPlan, BTreeMap<GroupId, Option<PrimaryWish>>) {
+    let mut plan = SwitchPlan {
+        to: request.to.clone(),
+        ..SwitchPlan::default()
+    };
+    let mut wishes = BTreeMap::new();
+    let first_home = || {
+        state
+            .pools()
+            .map(|pool| &pool.config.home)
+            .find(|home| !home.is_empty())
+    };
+    let Some(named) = (if request.home { first_home() } else { Some(&request.to) }) else {
+        let why = "no pool has a home: write home = \"REGION\" into its section of the fleet file";
+        plan.refused.push(why.to_owned());
+        return (plan, wishes);
+    };
+    let regions = match Regions::with(state, named) {
+        Ok(regions) => regions,
+        Err(why) => {
+            plan.refused.push(why);
+            return (plan, wishes);
+        }
+    };
+    let groups = match groups_of(state, request) {
+        Ok(groups) => groups,
+        Err(unknown) => {
+            plan.refused = unknown;
+            return (plan, wishes);
+        }
+    };
+    let until = wishes_end(times);
+    let mut moving = BTreeSet::new();
+    for (group, region) in groups {
+        if regions.of_ip(group.primary.ip) == region {
+            // An earlier switch has not moved it yet.
+            let leaves = |wish: &PrimaryWish| regions.of_ip(wish.to.ip) != region;
+            if group.wish.as_deref().is_some_and(leaves) {
+                wishes.insert(group.id, None);
+                plan.taken_back += 1;
+            }
+            continue;
+        }
+        let sightings = seen.sightings(group.id);
+        let look = GroupView::new(state, group, &sightings, times, now);
+        let to = successor(look, &regions, region, seen.foreign_sentinel(group.id));
+        match to.and_then(|to| check_settings(look, to, settings)) {
+            Ok(to) => {
+                let reason = request.reason.as_str().into();
+                wishes.insert(group.id, Some(PrimaryWish { to, until, reason }));
+                moving.insert(group.id);
+            }
+            Err(why) => plan.stays.entry(why).or_default().push(group.name.to_string()),
+        }
+    }
+    let is_meant = |name: &PoolName, joined: &Joined| {
+        let is_all = request.pools.is_empty() && request.groups.is_empty();
+        is_all
+            || joined
+                .pools
+                .iter()
+                .chain([name])
+                .any(|pool| request.pools.contains(pool))
+    };
+    plan.joined = super::turning_to(state, &request.to, is_meant);
+    plan.moves = moving.len() as u64;
+    plan.proxies = seen.proxies(&moving).len() as u64;
+    plan.restarts = seen.restarting_proxies(&moving);
+    let nodes = state.nodes().values();
+    let here = nodes.filter(|node| regions.of_host(node.host()) == request.to);
+    plan.nodes = (here.count() as u64, state.nodes().len() as u64);
+    // Who decides is no step of planned work: nothing moves, and no write waits.
+    if plan.joined.is_empty() || !wishes.is_empty() {
+        plan.refused = refusals(state, &moving, seen, times.wall);
+    }
+    (plan, wishes)
+}
+
+impl SwitchRequest {
+    /// The region in which the primary of a group is to be; `None` if the request is not about this group.
+    pub fn region_for<'a>(&'a self, state: &'a State, group: &Group) -> Option<&'a str> {
+        let is_all = self.pools.is_empty() && self.groups.is_empty();
+        let in_pool = || state.pools_of(&group.name).iter().any(|pool| self.pools.contains(pool));
+        // The groups of joined pools stay in their regions.
+        if !self.groups.contains(&group.name) && state.joined_of(&group.name).is_some() {
+            return None;
+        }
+        match is_all || self.groups.contains(&group.name) || in_pool() {
+            true if self.home => state.home_of(&group.name),
+            true => Some(&self.to),
+            false => None,
+        }
+    }
+}
+
+/// The groups that a request is about, each with its next region; or the names in it that lead to none.
+fn groups_of<'a>(state: &'a State, request: &'a SwitchRequest) -> Result<Vec<(&'a Group, &'a str)>, Vec<String>> {
+    let (pools, groups) = (&request.pools, &request.groups);
+    let unknown_pools = pools
+        .iter()
+        .filter(|pool| state.pool(pool.as_str()).is_none() && !state.joins().pools.contains_key(*pool));
+    let unknown_groups = groups
+        .iter()
+        .filter(|group| state.group_named(group.as_str()).is_none());
+    let mut unknown: Vec<String> = unknown_pools
+        .map(|pool| format!("there is no pool {pool}"))
+        .chain(unknown_groups.map(|group| format!("there is no group {group}")))
+        .collect();
+    if request.home {
+        let pools = pools.iter().filter_map(|pool| state.pool(pool.as_str()));
+        let pools = pools.filter(|pool| pool.config.home.is_empty());
+        unknown.extend(pools.map(|pool| format!("pool {} has no home in the fleet file", pool.name)));
+        let groups = groups.iter().filter_map(|group| state.group_named(group.as_str()));
+        let groups = groups.filter(|group| state.home_of(&group.name).is_none());
+        unknown.extend(groups.map(|group| format!("group {} is in no pool with a home", group.name)));
+    }
+    if !unknown.is_empty() {
+        return Err(unknown);
+    }
+    let all = state.groups_by_name().map(AsRef::as_ref);
+    let with_region = |group| Some((group, request.region_for(state, group)?));
+    Ok(all.filter_map(with_region).collect())
+}
+
+/// The next primary of a group in a region, or why there is none.
+fn successor(
+    look: GroupView<'_>,
+    regions: &Regions<'_>,
+    region: &str,
+    foreign: Option<Address>,
+) -> Result<Address, String> {
+    let (state, group) = (look.state, look.group);
+    check_group(look, foreign)?;
+    let there = group.replicas().map(|(address, _)| *address);
+    let there: Vec<Address> = there.filter(|address| regions.of_ip(address.ip) == region).collect();
+    let data = |address: &Address| {
+        let facts = look.seen.get(address).and_then(|sighting| sighting.facts.as_ref());
+        facts.map_or(0, |facts| facts.replica_offset)
+    };
+    let against = |address: &Address| {
+        let leaves = (!may_lead(state, group, *address)).then(|| "is to have no primary now".to_owned());
+        leaves.or_else(|| look.against(*address))
+    };
+    let fit = there.iter().filter(|address| against(address).is_none());
+    // The others there follow the bridge already.
+    let rank = |address: &Address| (group.bridges.contains(address), data(address));
+    fit.copied().max_by_key(rank).ok_or_else(|| match there.as_slice() {
+        [] => format!("has no replica in {region}"),
+        there => {
+            let each = there
+                .iter()
+                .map(|address| format!("{address} {}", against(address).unwrap_or_default()));
+            each.collect::<Vec<_>>().join("; ")
+        }
+    })
+}
+
+/// Whether a next primary would take the writes of its clients, and the others could follow it.
+fn check_settings(
+    look: GroupView<'_>,
+    to: Address,
+    settings: &BTreeMap<Address, InstanceSettings>,
+) -> Result<Address, String> {
+    let group = look.group;
+    if let Some(why) = look.left_behind(to) {
+        return Err(why);
+    }
+    let Some(its) = settings.get(&to) else {
+        return Ok(to);
+    };
+    let replicas = group.members.len() as u64 - 1;
+    let minimum = its.min_replicas_to_write;
+    if minimum > replicas {
+        return Err(format!(
+            "{to} has min-replicas-to-write {minimum}, and would have {replicas}"
+        ));
+    }
+    match settings
+        .get(&group.primary)
+        .and_then(|primary| its.lacks_users(primary))
+    {
+        Some(why) => Err(format!("{to} {why}")),
+        None => Ok(to),
+    }
+}
+
+impl SwitchPlan {
+    /// Whether something is left to do.
+    pub fn does_nothing(&self) -> bool {
+        self.moves == 0 && self.taken_back == 0 && self.joined.is_empty()
+    }
+
+    /// The groups that stay, with the reasons.
+    pub fn staying(&self) -> Vec<String> {
+        Reasons(self.stays.clone()).lines()
+    }
+
+    /// What happens, and what it costs.
+    pub fn summary(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let (to, there) = match self.to.as_str() {
+            "" => ("home".to_owned(), "at home".to_owned()),
+            region => (format!("to {region}"), format!("in {region}")),
+        };
+        if self.does_nothing() && self.stays.is_empty() {
+            return vec![format!("all primaries are {there}")];
+        }
+        if self.moves > 0 {
+            let groups_move = count_that(self.moves, "group", ["moves its primary", "move their primaries"]);
+            lines.push(format!(
+                "{groups_move} {to}; writes wait for some round trips, once, and none is lost"
+            ));
+        }
+        if self.taken_back > 0 {
+            let groups_stay = count_that(self.taken_back, "group", ["stays", "stay"]);
+            lines.push(format!("{groups_stay} {there}: the earlier switch ends"));
+        }
+        lines.extend(super::deciding_line(&self.joined, &self.to));
+        if self.proxies > 0 {
+            lines.push(format!(
+                "  {} after each pool{}",
+                proxies_follow(self.proxies),
+                by_restarts(self.restarts)
+            ));
+        }
+        let (here, all) = self.nodes;
+        if here * 2 <= all && !self.to.is_empty() {
+            let others = count(all - here, "node");
+            lines.push(format!(
+                "  {here} of {} stand {there}: without the other {others}, nothing could be failed over there",
+                count(all, "node")
+            ));
+        }
+        lines.extend(self.staying().into_iter().map(|line| format!("! {line}")));
+        lines
+    }
+}

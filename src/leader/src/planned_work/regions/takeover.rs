@@ -1,0 +1,250 @@
+//! `CFG REGION TAKEOVER`: what is lost when another region takes over, as far as the node has seen it.
+
+use std::collections::BTreeSet;
+
+use cfgserver_failover::planner::{Purpose, replica_fault};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::text::{count, count_that, data_size, span};
+use cfgserver_model::{Address, Age, Group, Instant, Takeover, Times, Timestamp, Verdict, is_default};
+use cfgserver_state::{Regions, State};
+use serde::{Deserialize, Serialize};
+
+use super::Staying;
+use crate::planned_work::instances::GroupView;
+use crate::planned_work::placement::Seen;
+use crate::planned_work::watch::fleet::Reasons;
+use crate::planned_work::{Observed, Waits};
+
+/// For so long groups leave the lost region when their primaries are down.
+const TAKEOVER_MS: Age = 60 * 60_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct TakeoverRequest {
+    /// The region that takes over.
+    pub to: String,
+    /// The region that is lost.
+    pub lost: String,
+    /// Only look.
+    pub check: bool,
+    pub reason: String,
+}
+
+/// What a takeover does and costs, or why it cannot be: the reply to `CFG REGION TAKEOVER`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct TakeoverPlan {
+    pub to: String,
+    pub lost: String,
+    /// Why it cannot be.
+    pub refused: Vec<String>,
+    /// Groups that get a primary in the other region.
+    pub groups: u64,
+    /// Joined pools whose side in the other region decides from now on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub joined: BTreeSet<PoolName>,
+    /// Groups of joined pools in the lost region. They stay there: the other region has its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub joined_groups: u64,
+    /// Groups without a good replica there, by reason.
+    pub stays: Staying,
+    /// Groups whose next primary would refuse writes, by reason.
+    #[serde(skip_serializing_if = "Staying::is_empty")]
+    pub hindered: Staying,
+    /// Groups of whose primaries the node has never seen how much they had written.
+    pub unknown: u64,
+    /// What the other replicas lacked when both sides were last seen, in all.
+    pub behind_bytes: u64,
+    /// The group that lacked most.
+    pub furthest: String,
+    pub furthest_bytes: u64,
+    /// When the first of the primaries was last seen: for so long the loss is unknown.
+    pub unseen_ms: Age,
+    /// How old what is known of the replicas is, at most.
+    pub behind_since_ms: Age,
+}
+
+/// Looks for everything that speaks against a takeover. The second value begins it.
+pub fn check_takeover(
+    state: &State,
+    request: &TakeoverRequest,
+    seen: &dyn Observed,
+    times: Times,
+    now: Instant,
+) -> (TakeoverPlan, Takeover) {
+    let mut plan = TakeoverPlan {
+        to: request.to.clone(),
+        lost: request.lost.clone(),
+        ..TakeoverPlan::default()
+    };
+    let takeover = Takeover {
+        to: request.to.clone(),
+        until: Timestamp(times.log.0.saturating_add(TAKEOVER_MS)),
+    };
+    let regions = Regions::with(state, &request.to).and_then(|_| Regions::with(state, &request.lost));
+    let regions = match regions {
+        Ok(regions) if request.to != request.lost => regions,
+        Ok(_) => {
+            plan.refused.push(format!("{} cannot replace itself", request.to));
+            return (plan, takeover);
+        }
+        Err(why) => {
+            plan.refused.push(why);
+            return (plan, takeover);
+        }
+    };
+    plan.joined = super::turning_to(state, &request.to, |_, joined| joined.side_in(&request.lost).is_some());
+    let mut answering = Vec::new();
+    for group in state.groups_by_name() {
+        if regions.of_ip(group.primary.ip) != request.lost {
+            continue;
+        }
+        let sightings = seen.sightings(group.id);
+        let primary = sightings.get(&group.primary);
+        if primary.is_some_and(|primary| primary.verdict == Verdict::Up) {
+            answering.push(group.name.to_string());
+            continue;
+        }
+        if state.joined_of(&group.name).is_some() {
+            plan.joined_groups += 1;
+            continue;
+        }
+        if let Some(why) = group.config.left_alone(times.wall) {
+            let why = Waits::LeftAlone(why).to_string();
+            plan.stays.entry(why).or_default().push(group.name.to_string());
+            continue;
+        }
+        plan.unknown += u64::from(primary.is_none_or(|primary| primary.facts.is_none()));
+        let look = GroupView::new(state, group, &sightings, times, now);
+        match best(look, |address| regions.of_ip(address.ip) == request.to) {
+            Ok((next, behind)) => {
+                plan.groups += 1;
+                let is_there = |address: &Address| regions.of_ip(address.ip) == request.to;
+                let hindrance = look
+                    .hindrance(next)
+                    .or_else(|| lacks_replicas(group, &sightings, next, is_there));
+                if let Some(why) = hindrance {
+                    let why = format!("{next} {why}");
+                    plan.hindered.entry(why).or_default().push(group.name.to_string());
+                }
+                let read_at = primary.and_then(|primary| primary.facts_at);
+                let age_ms = read_at.map_or(0, |at| now.since(at));
+                plan.behind_since_ms = plan.behind_since_ms.max(age_ms);
+                plan.behind_bytes += behind;
+                if behind >= plan.furthest_bytes {
+                    (plan.furthest_bytes, plan.furthest) = (behind, group.name.to_string());
+                }
+            }
+            Err(why) => plan.stays.entry(why).or_default().push(group.name.to_string()),
+        }
+        let unseen_ms = primary.map_or(0, |primary| now.since(primary.ok_reply_at));
+        plan.unseen_ms = plan.unseen_ms.max(unseen_ms);
+    }
+    if state.header().standing.only_watches() {
+        plan.refused
+            .push("this cluster only watches since it was restored or recovered: cfgserver changes resume".to_owned());
+    }
+    if let Some(first) = answering.first() {
+        plan.refused.push(format!(
+            "{} in {} still {}, such as that of {first}: cfgserver region switch {}",
+            count(answering.len() as u64, "primary"),
+            request.lost,
+            if answering.len() == 1 { "answers" } else { "answer" },
+            request.to
+        ));
+    }
+    (plan, takeover)
+}
+
+/// Why a next primary would refuse all writes: it wants replicas, and has none in its region. How many it wants is not known.
+fn lacks_replicas(
+    group: &Group,
+    sightings: &Seen,
+    next: Address,
+    is_there: impl Fn(&Address) -> bool,
+) -> Option<String> {
+    let needs_replicas = sightings.get(&next)?.facts.as_ref()?.needs_replicas;
+    let is_alone = !group
+        .members
+        .keys()
+        .any(|address| *address != next && is_there(address));
+    (needs_replicas && is_alone).then(|| {
+        "has min-replicas-to-write, and would have no replica: it would refuse writes (CONFIG SET min-replicas-to-write 0 there)"
+            .to_owned()
+    })
+}
+
+/// The best replica, and how many bytes it lacked when the primary was last seen; or why none can take over.
+fn best(look: GroupView<'_>, is_there: impl Fn(&Address) -> bool) -> Result<(Address, u64), String> {
+    let group: &Group = look.group;
+    let facts = |address: &Address| look.seen.get(address)?.facts.as_ref();
+    let written = facts(&group.primary).map_or(0, |facts| facts.primary_offset);
+    let (mut fit, mut against) = (Vec::new(), Vec::new());
+    for (address, _) in group.replicas().filter(|(address, _)| is_there(address)) {
+        match look.with_scene(|scene, memory| replica_fault(scene, memory, Purpose::Forced, *address, look.now)) {
+            Some(why) => against.push(format!("{address} {why}")),
+            None => {
+                let has = facts(address).map_or(0, |facts| facts.replica_offset);
+                // The primary's own list is older, but both of its numbers are from the same moment.
+                let listed = group.behind(*address, |address| facts(&address).map(|facts| &**facts));
+                let behind = written.saturating_sub(has).max(listed.unwrap_or(0));
+                fit.push((behind, look.hindrance(*address).is_some(), *address));
+            }
+        }
+    }
+    let best = fit.into_iter().min().map(|(behind, _, address)| (address, behind));
+    best.ok_or_else(|| match against.as_slice() {
+        [] => "has no replica there".to_owned(),
+        against => against.join("; "),
+    })
+}
+
+impl TakeoverPlan {
+    /// What happens, and what is lost.
+    pub fn summary(&self) -> Vec<String> {
+        let (to, lost) = (&self.to, &self.lost);
+        let deciding = super::deciding_line(&self.joined, to);
+        if self.groups == 0 && self.stays.is_empty() {
+            let but = if self.joined_groups > 0 {
+                ", but those of joined pools"
+            } else {
+                ""
+            };
+            return std::iter::once(format!("no primary is in {lost}{but}"))
+                .chain(deciding)
+                .collect();
+        }
+        let mut lines = vec![format!(
+            "{} would be promoted in {to}. None of their primaries in {lost} answers, for up to {}.",
+            count(self.groups, "group"),
+            span(self.unseen_ms)
+        )];
+        let when = span(self.behind_since_ms);
+        match self.behind_bytes {
+            _ if self.unknown >= self.groups => {}
+            0 => lines.push(format!("Behind their primaries, as seen up to {when} ago: nothing.")),
+            bytes => lines.push(format!(
+                "Behind their primaries, as seen up to {when} ago: {} in all, {} at most ({}).",
+                data_size(bytes),
+                data_size(self.furthest_bytes),
+                self.furthest
+            )),
+        }
+        if self.unknown > 0 {
+            let primaries = count_that(self.unknown, "primary", ["was", "were"]);
+            lines.push(format!(
+                "{primaries} never seen from here: how far their replicas are behind is not known."
+            ));
+        }
+        lines.push(format!("What {lost} has written since then is lost as well."));
+        lines.push(format!(
+            "No node can say whether {lost} still takes writes. Cut it off first."
+        ));
+        lines.extend(deciding);
+        let stays = Reasons(self.stays.clone()).lines().into_iter();
+        lines.extend(stays.map(|line| format!("! {line}")));
+        let hindered = Reasons(self.hindered.clone()).lines().into_iter();
+        lines.extend(hindered.map(|line| format!("! {line}")));
+        lines
+    }
+}

@@ -1,0 +1,143 @@
+//! The settings of a Redis instance that decide what a reboot costs.
+
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Instant, Logins};
+
+use super::plan::ObstacleKind;
+
+/// What is read of an instance before its host is drained.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InstanceSettings {
+    /// `save` is set: a snapshot is written at shutdown.
+    pub saves: bool,
+    /// `appendonly yes`
+    pub appends: bool,
+    /// `min-replicas-to-write`; 0 as well if `min-replicas-max-lag` is 0, which switches it off.
+    pub min_replicas_to_write: u64,
+    /// `repl-backlog-size`
+    pub backlog_bytes: u64,
+    /// `repl-backlog-ttl`; 0: the backlog stays.
+    pub backlog_ttl_s: u64,
+    /// `master_repl_offset`, and when it was read.
+    pub offset: Option<(u64, Instant)>,
+    /// Who may log in; `None` if the nodes may not read that.
+    pub logins: Option<Logins>,
+}
+
+impl InstanceSettings {
+    /// Which users of a primary could not log in here, and whether everybody could, as far as the nodes may read that.
+    pub fn lacks_users(&self, primary: &Self) -> Option<String> {
+        let (own, wanted) = self.logins.as_ref().zip(primary.logins.as_ref())?;
+        let is_open = own.let_everybody_in() && !wanted.let_everybody_in();
+        let users = own
+            .lacks(wanted)
+            .filter(|user| !is_open || *user != Logins::DEFAULT_USER);
+        let users = users.collect::<Vec<_>>().join(", ");
+        let open = is_open.then(|| "lets everybody in, and the primary asks for a login".to_owned());
+        let lacks = (!users.is_empty())
+            .then(|| format!("lacks users of the primary, or knows them by other passwords: {users}"));
+        let faults: Vec<String> = open.into_iter().chain(lacks).collect();
+        (!faults.is_empty()).then(|| faults.join("; "))
+    }
+
+    /// Why the instance would refuse writes or clients as the primary of so many copies, itself included.
+    pub(super) fn against_leading(&self, primary: Option<&Self>, copies: u64) -> Vec<(ObstacleKind, String)> {
+        let (wanted, left) = (self.min_replicas_to_write, copies.saturating_sub(1));
+        let too_few =
+            (wanted >= copies).then(|| format!("has min-replicas-to-write {wanted}, and {left} would be left"));
+        let too_few = too_few.map(|why| (ObstacleKind::MinReplicas, why));
+        let users = primary.and_then(|primary| self.lacks_users(primary));
+        too_few
+            .into_iter()
+            .chain(users.map(|why| (ObstacleKind::MissingUsers, why)))
+            .collect()
+    }
+
+    /// The settings that are read, by names that every version knows.
+    pub const NAMES: [&'static str; 6] = [
+        "save",
+        "appendonly",
+        "min-slaves-to-write",
+        "min-slaves-max-lag",
+        "repl-backlog-size",
+        "repl-backlog-ttl",
+    ];
+
+    /// The settings from the replies to CONFIG GET of each of [`Self::NAMES`], to INFO and to ACL LIST; `None` if one of the
+    /// settings is missing or refused.
+    pub fn read(replies: &[Reply], now: Instant) -> Option<Self> {
+        let [save, appends, replicas, lag, backlog, ttl, info, users] = replies else {
+            return None;
+        };
+        let number = |reply| setting_value(reply)?.parse::<u64>().ok();
+        let offset = match info {
+            Reply::Bulk(info) => info_field(info, "master_repl_offset").and_then(|offset| offset.parse().ok()),
+            _ => None,
+        };
+        Some(Self {
+            saves: !setting_value(save)?.is_empty(),
+            appends: setting_value(appends)? == "yes",
+            min_replicas_to_write: if number(lag)? == 0 { 0 } else { number(replicas)? },
+            backlog_bytes: number(backlog)?,
+            backlog_ttl_s: number(ttl)?,
+            offset: offset.map(|offset| (offset, now)),
+            logins: match users {
+                Reply::Array(lines) => Some(Logins::read(lines.iter().filter_map(Reply::as_text))),
+                _ => None,
+            },
+        })
+    }
+}
+
+/// The value in a reply to CONFIG GET with one name.
+pub fn setting_value(reply: &Reply) -> Option<&str> {
+    let value = match reply {
+        Reply::Array(pair) => pair.get(1)?,
+        Reply::Map(pairs) => &pairs.first()?.1,
+        _ => return None,
+    };
+    value.as_text()
+}
+
+/// A field of an INFO reply.
+pub(super) fn info_field<'a>(info: &'a [u8], name: &str) -> Option<&'a str> {
+    let mut lines = info
+        .split(|byte| *byte == b'\n')
+        .filter_map(|line| std::str::from_utf8(line).ok());
+    let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    value.map(|value| value.trim_end_matches('\r'))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn pair(name: &str, value: &str) -> Reply {
+        Reply::Array(vec![Reply::bulk(name), Reply::bulk(value)])
+    }
+
+    #[test]
+    fn settings_are_read_from_replies_and_a_refusal_is_none() {
+        let mut replies = vec![
+            pair("save", "3600 1"),
+            pair("appendonly", "no"),
+            pair("min-slaves-to-write", "1"),
+            pair("min-slaves-max-lag", "10"),
+            pair("repl-backlog-size", "1048576"),
+            pair("repl-backlog-ttl", "3600"),
+            Reply::bulk("# Replication\r\nrole:master\r\nmaster_repl_offset:77\r\n"),
+            Reply::error("ERR unknown command"),
+        ];
+        let settings = InstanceSettings::read(&replies, Instant(5)).unwrap();
+        assert!(settings.saves && !settings.appends);
+        assert_eq!((settings.min_replicas_to_write, settings.backlog_bytes), (1, 1 << 20));
+        assert_eq!(settings.offset, Some((77, Instant(5))));
+        (replies[0], replies[3]) = (pair("save", ""), pair("min-slaves-max-lag", "0"));
+        let settings = InstanceSettings::read(&replies, Instant(5)).unwrap();
+        assert!(!settings.saves);
+        assert_eq!(settings.min_replicas_to_write, 0, "no lag is too long");
+        replies[1] = Reply::error("NOPERM");
+        assert_eq!(InstanceSettings::read(&replies, Instant(5)), None);
+    }
+}

@@ -1,0 +1,215 @@
+//! The shards of Redis Clusters in planned work: what speaks against a drain of their hosts, and what `CFG CHANGES` shows of them.
+//!
+//! What does not live here: their steps (`cfgserver_redis_cluster`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_model::text::count;
+use cfgserver_model::{Address, Age, ClusterPicture, PictureNode, RedisCluster, ShardNumber, Timestamp};
+use cfgserver_redis_cluster::{ClusterScene, Purpose, reasons, successors};
+use cfgserver_state::State;
+use serde::{Deserialize, Serialize};
+
+use super::document::PlannedRow;
+use super::plan::{DrainPlan, ObstacleKind};
+use super::settings::InstanceSettings;
+
+/// One Redis Cluster with nodes on hosts that are to be drained.
+pub(super) struct ShardCheck<'a> {
+    pub(super) scene: ClusterScene<'a>,
+    pub(super) hosts: &'a BTreeSet<IpAddr>,
+    pub(super) settings: &'a BTreeMap<Address, InstanceSettings>,
+    pub(super) plan: &'a mut DrainPlan,
+    pub(super) found: Vec<(ObstacleKind, String, String)>,
+}
+
+impl ShardCheck<'_> {
+    fn is_away(&self, node: &PictureNode) -> bool {
+        self.hosts.contains(&node.address.ip) || self.scene.state.is_drained(node.address.ip)
+    }
+
+    /// Adds the cost to the plan, and returns the obstacles: kind, where and why.
+    pub(super) fn run(mut self) -> Vec<(ObstacleKind, String, String)> {
+        let (picture, name) = (self.scene.picture, &self.scene.cluster.name);
+        let here = picture
+            .nodes
+            .iter()
+            .filter(|(_, node)| self.hosts.contains(&node.address.ip));
+        let (mut shards, mut primaries) = (BTreeSet::new(), 0);
+        for (id, node) in here {
+            self.plan.instances += 1;
+            self.plan.data_bytes += node.facts().map_or(0, |facts| facts.memory.used);
+            primaries += u64::from(picture.is_primary(id));
+            shards.extend(node.shard);
+        }
+        self.plan.primaries += primaries;
+        let stuck: BTreeSet<ShardNumber> = shards.into_iter().filter(|shard| !self.shard(*shard)).collect();
+        let is_lost = |shard: ShardNumber, primary: &PictureNode| {
+            let can_move = || {
+                successors(&self.scene, shard, Purpose::Leave)
+                    .iter()
+                    .any(|(_, node, why)| why.is_none() && !self.is_away(node))
+            };
+            stuck.contains(&shard) || !primary.is_up() || self.is_away(primary) && !can_move()
+        };
+        if !picture.has_majority_without(is_lost) {
+            let drained = self.scene.state.drains().filter(|(_, drain)| drain.is_in_force());
+            let away: BTreeSet<String> = drained
+                .map(|(host, _)| host)
+                .chain(self.hosts)
+                .map(ToString::to_string)
+                .collect();
+            let away = Vec::from_iter(away).join(" and ");
+            let why = format!("without {away} it would have no majority of primaries");
+            self.found.push((ObstacleKind::ShardMajority, name.to_string(), why));
+        }
+        let left_alone = self
+            .scene
+            .state
+            .only_observes(self.scene.cluster)
+            .filter(|_| primaries > 0);
+        self.found
+            .extend(left_alone.map(|why| (ObstacleKind::LeftAlone, name.to_string(), why)));
+        self.found
+    }
+
+    /// Returns whether the shard has a primary while the hosts are away.
+    fn shard(&mut self, shard: ShardNumber) -> bool {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        let Some((_, primary)) = picture.primary(shard) else {
+            return true;
+        };
+        let what = format!("{} shard {shard}", scene.cluster.name);
+        let moves = self.is_away(primary);
+        let replicas = successors(&scene, shard, Purpose::Leave);
+        let elsewhere: Vec<_> = replicas
+            .into_iter()
+            .filter(|(_, node, _)| !self.is_away(node))
+            .collect();
+        let next = match elsewhere.first() {
+            _ if !primary.is_up() => Err("its primary is not seen up".to_owned()),
+            _ if !moves => Ok(primary),
+            Some((_, next, None)) => Ok(*next),
+            Some(_) => Err(reasons(&elsewhere)),
+            None => Err("has no replica elsewhere".to_owned()),
+        };
+        let next = match next {
+            Ok(next) => next,
+            Err(why) => {
+                self.found.push((ObstacleKind::NoReplica, what, why));
+                return false;
+            }
+        };
+        let copies = picture.copies(shard).filter(|(_, node)| !self.is_away(node)).count() as u64 + u64::from(!moves);
+        self.plan.one_copy_shards += u64::from(copies == 1);
+        self.plan.shard_moves += u64::from(moves);
+        self.plan.moves += u64::from(moves);
+        let settings = self.settings.get(&next.address);
+        let against = settings.map(|its| its.against_leading(self.settings.get(&primary.address), copies));
+        let against = against.into_iter().flatten();
+        self.found
+            .extend(against.map(|(kind, why)| (kind, what.clone(), format!("{} {why}", next.address))));
+        true
+    }
+}
+
+/// The work that is left in a Redis Cluster, apart from drains.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ClusterRow {
+    pub name: String,
+    /// What is left to do.
+    pub work: Vec<String>,
+    /// What the next step waits for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<String>,
+    /// For how long nothing has moved on.
+    pub waits_ms: Age,
+}
+
+impl PlannedRow for ClusterRow {
+    fn line(&self, _: Timestamp) -> String {
+        format!("redis cluster {}: {}", self.name, self.work.join("; "))
+    }
+
+    fn waits(&self) -> (&[String], Age) {
+        (&self.waits, self.waits_ms)
+    }
+
+    fn without_progress(&mut self) {
+        self.waits_ms = self.rounded_wait();
+    }
+}
+
+impl ClusterRow {
+    /// The row by the record, and by the leader's picture if there is one; `None` if nothing is left to do.
+    pub fn of(cluster: &RedisCluster, picture: Option<&ClusterPicture>) -> Option<Self> {
+        let place = |id| {
+            cluster
+                .nodes
+                .get(id)
+                .map_or_else(|| id.to_string(), |node| node.address.to_string())
+        };
+        let mut targets: BTreeMap<_, _> = cluster
+            .work
+            .wishes
+            .iter()
+            .map(|(shard, wish)| (*shard, &wish.to))
+            .collect();
+        targets.extend(cluster.work.moving.iter().map(|moving| (moving.shard, &moving.to)));
+        let mut work = Vec::from_iter(match targets.first_key_value() {
+            Some((shard, to)) if targets.len() == 1 => {
+                Some(format!("the primary of shard {shard} moves to {}", place(to)))
+            }
+            Some(_) => Some(format!("{} left to move", count(targets.len() as u64, "primary"))),
+            None => None,
+        });
+        let replacing = cluster.work.replacing.iter();
+        work.extend(replacing.map(|one| {
+            format!(
+                "{} replaces {} in shard {}",
+                one.spare_address, one.old_address, one.shard
+            )
+        }));
+        work.extend(
+            cluster
+                .work
+                .recovery
+                .iter()
+                .map(|_| "a takeover is under way".to_owned()),
+        );
+        work.extend(cluster.work.slots.iter().map(|slots| {
+            // In steps of ten percent: a terminal prints each change of this line.
+            let (moved, all) = (slots.moved.count(), slots.moved.count() + slots.left().count());
+            match (&slots.ends, moved * 10 / all.max(1) * 10) {
+                (Some(_), _) => format!("the {} ends, and closes its slots", slots.goal),
+                (None, percent) if moved < all => {
+                    format!("{}: {percent} % of {} have moved", slots.goal, count(all, "slot"))
+                }
+                (None, _) => format!("the {} is under way", slots.goal),
+            }
+        }));
+        // The last step of a replacement is not on record: it is left while a node lists the old one.
+        let mut views = picture.into_iter().flat_map(ClusterPicture::answering);
+        let is_listed = views.any(|(_, answers)| answers.view.others.keys().any(|id| cluster.work.is_retired(id)));
+        work.extend(is_listed.then(|| "the nodes forget one that was replaced".to_owned()));
+        (!work.is_empty()).then(|| Self {
+            name: cluster.name.to_string(),
+            work,
+            waits: picture.map(|picture| picture.waits.clone()).unwrap_or_default(),
+            waits_ms: picture.map_or(0, |picture| picture.waits_ms),
+        })
+    }
+}
+
+pub(super) fn cluster_rows(state: &State) -> Vec<ClusterRow> {
+    state
+        .redis_clusters()
+        .filter_map(|cluster| ClusterRow::of(cluster, None))
+        .collect()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

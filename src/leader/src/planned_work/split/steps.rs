@@ -1,0 +1,391 @@
+//! The next steps of splits.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::pools::{Pool, PoolName, Split, SplitStage};
+use cfgserver_model::{Address, Age, FailoverRegion, Group, GroupId, GroupName, Instant, Revision, RunId};
+use cfgserver_state::{Command, PlannedWorkChange, SplitChange, State};
+
+use super::cleaning::{CleanOrder, Cleaned, KEYS_PER_SECOND, ScanPlace, lacks_data, rest_ms};
+use super::{SplitPhase, SplitRow, split_rows};
+use crate::planned_work::PlannedStep;
+use crate::planned_work::instances::is_no_copy;
+use crate::planned_work::placement::may_lead;
+use crate::planned_work::watch::fleet::{Fleet, Reasons, begin_move};
+use crate::planned_work::watch::{Last, PlannedWatch, moves_by_plan};
+
+/// Most groups that part at the same time. Proxies restart once for all of them.
+const SPLITS_AT_ONCE: usize = 64;
+/// Each part of the keys is looked through in a moment.
+const PART_MS: Age = 50;
+/// How long a group rests after a part that failed.
+const FAILED_MS: Age = 1_000;
+/// A part that takes longer has been lost.
+const PART_MS_MAX: Age = 30_000;
+const UNKNOWN_NAMES: &str = "does not know the new servers yet";
+
+/// What one leadership remembers of splits.
+#[derive(Debug, Default)]
+pub(crate) struct Splitting {
+    pub(crate) rows: Vec<SplitRow>,
+    cleaning: BTreeMap<(GroupName, GroupId), Progress>,
+    reached: Last<GroupName, (Revision, u64)>,
+    committed: Last<GroupName, Revision>,
+    /// The former primaries of groups that had parted at the last look.
+    formers: BTreeSet<Address>,
+}
+
+/// How far a group has looked through its keys.
+#[derive(Debug, Default)]
+struct Progress {
+    next: Option<ScanPlace>,
+    /// Whose keys: a place in one process means nothing in another.
+    of: Option<RunId>,
+    is_done: bool,
+    seen: u64,
+    deleted: u64,
+    unsure: u64,
+    /// Since when a part is under way.
+    began: Option<Instant>,
+    rests_until: Instant,
+    fault: Option<String>,
+}
+
+/// One split, and what its next step waits for.
+struct Looked<'a> {
+    pool: &'a Pool,
+    name: &'a GroupName,
+    split: &'a Split,
+    reasons: Reasons,
+}
+
+/// Two instances that become primaries at one moment.
+struct Parting {
+    group: GroupId,
+    to: Address,
+    twin: Address,
+}
+
+impl PlannedWatch {
+    /// Whether a group has parted since the last look. Its clients wait until its former primary closes their connections.
+    pub(crate) fn has_parted(&self, state: &State) -> bool {
+        formers(state).any(|former| !self.splitting.formers.contains(&former))
+    }
+
+    /// Looks again at once after a visit to a former primary, for the same reason.
+    pub(crate) fn hurry_after_parting(&mut self, visited: Address, now: Instant) {
+        if self.splitting.formers.contains(&visited) {
+            self.look_at = now;
+        }
+    }
+
+    /// A part of the keys of a group was looked through, or not.
+    pub fn cleaned(&mut self, order: &CleanOrder, result: Result<Cleaned, String>, now: Instant) {
+        let key = (order.split.clone(), order.group);
+        let progress = self.splitting.cleaning.get_mut(&key);
+        let Some(progress) = progress.filter(|progress| progress.of == order.process) else {
+            return;
+        };
+        progress.began = None;
+        match result {
+            Ok(part) => {
+                progress.seen += part.seen;
+                progress.deleted += part.deleted;
+                progress.unsure += part.unsure;
+                progress.is_done = part.next.is_none();
+                (progress.next, progress.fault) = (part.next, None);
+                progress.rests_until = now.plus(rest_ms(part.seen));
+            }
+            Err(why) => {
+                progress.fault = Some(why);
+                progress.rests_until = now.plus(FAILED_MS);
+            }
+        }
+    }
+
+    /// Adds the next steps of all splits; returns whether there is none.
+    pub(crate) fn look_at_splits(&mut self, fleet: &mut Fleet<'_>) -> bool {
+        let state = fleet.state;
+        let mut rows = split_rows(state);
+        if rows.is_empty() {
+            self.splitting = Splitting::default();
+            return true;
+        }
+        let mut known = std::mem::take(&mut self.splitting);
+        let (mut ready, mut held) = (BTreeMap::<&PoolName, Vec<Parting>>::new(), BTreeSet::new());
+        let mut parting = BTreeSet::new();
+        for (row, (pool, name, split)) in rows.iter_mut().zip(state.splits()) {
+            let mut looked = Looked {
+                pool,
+                name,
+                split,
+                reasons: Reasons::default(),
+            };
+            match &split.stage {
+                SplitStage::Copying => {
+                    let is_next = parting.insert(&split.from) && !has_former(state, split);
+                    let part = match is_next {
+                        true => self.look_at_copies(fleet, &mut looked),
+                        false => None,
+                    };
+                    match part {
+                        Some(part) => ready.entry(&pool.name).or_default().push(part),
+                        // The others of the pool wait: proxies restart once for all.
+                        None if is_next => _ = held.insert(&pool.name),
+                        None => looked.reasons.add(&split.from, "another part of it comes first"),
+                    }
+                }
+                SplitStage::Following { .. } => self.look_at_followers(fleet, &mut looked, &mut known),
+                SplitStage::Cleaning { left } => self.look_at_cleaning(fleet, &mut looked, &mut known, left, row),
+            }
+            row.waits = looked.reasons.lines();
+            let reached = (split.version, row.keys_seen);
+            row.waits_ms = match row.waits.is_empty() {
+                true => 0,
+                false => fleet.now.since(known.reached.since(name.clone(), reached, fleet.now)),
+            };
+        }
+        let may_begin = fleet.room > 0;
+        let partings = ready.into_iter().filter(|(pool, _)| may_begin && !held.contains(pool));
+        for Parting { group, to, twin } in partings.flat_map(|(_, some)| some).take(SPLITS_AT_ONCE) {
+            fleet.room = 0;
+            fleet.steps.push(PlannedStep::Part { group, to, twin });
+        }
+        known.rows = rows;
+        known.formers = formers(state).collect();
+        self.splitting = known;
+        false
+    }
+
+    /// The copies: the two that become primaries, once every copy is in sync and every proxy knows the names.
+    fn look_at_copies(&mut self, fleet: &mut Fleet<'_>, looked: &mut Looked<'_>) -> Option<Parting> {
+        let (state, split) = (fleet.state, looked.split);
+        let group = state.group_named(split.from.as_str())?.clone();
+        // The next primary of one half may be a former one of both: a proxy that still has its address would write all keys there.
+        let of = BTreeSet::from([group.id]);
+        looked.reasons = fleet.lagging_proxies(&of, &split.ignored_proxies);
+        if state
+            .membership(group.id)
+            .is_some_and(|membership| membership.is_active())
+        {
+            looked.reasons.add(&group.name, "instances join it first");
+            return None;
+        }
+        if let Some(why) = self.held_back(fleet, &group) {
+            // Its own step is no reason to wait.
+            if !moves_by_plan(&group) {
+                looked.reasons.add(&group.name, why);
+            }
+            return None;
+        }
+        let seen = fleet.seen.sightings(group.id);
+        for address in &split.instances {
+            if !group.members.contains_key(address) {
+                let why = format!("is no instance of {0}: CFG REPLICA ADD {0} {address}", group.name);
+                looked.reasons.add(address, why);
+            } else if let Some(fault) = is_no_copy(&group, &seen, *address) {
+                looked.reasons.add(address, fault);
+                self.refresh(fleet, group.id);
+            }
+        }
+        for proxy in fleet.seen.behind(&looked.pool.name, split.names) {
+            if !split.ignored_proxies.contains(&proxy) {
+                looked.reasons.add(format!("proxy {proxy}"), UNKNOWN_NAMES);
+            }
+        }
+        fleet.add_silent_proxies(&of, &split.ignored_proxies, &mut looked.reasons);
+        if !self.knows_proxies(fleet.now) || !looked.reasons.is_empty() {
+            return None;
+        }
+        let look = fleet.look(&group, &seen);
+        let successors = look.successors();
+        let parts = |address: &Address| {
+            let mut splits = state.splits().filter(|(_, _, other)| other.from == split.from);
+            splits.any(|(_, _, other)| other.instances.contains(address))
+        };
+        let may_lead = |address: &Address| may_lead(state, &group, *address);
+        let stays = |address: &Address| !parts(address) && may_lead(address);
+        let may_leave = group.config.failover_region != FailoverRegion::Same;
+        // The copies of the new group at home are no reason for the half that stays to wait for one there.
+        let abroad = || look.abroad(stays).filter(|_| may_leave);
+        // The former primary comes back as its copy.
+        let keeps_all = |address: &Address| stays(address) && look.left_behind(*address).is_none();
+        let to = successors.best_of(keeps_all);
+        let to = to.or_else(|| successors.best_of(stays)).or_else(abroad);
+        let Some(to) = to else {
+            looked.reasons.add(&group.name, successors.against());
+            return None;
+        };
+        if let Some(why) = look.left_behind(to) {
+            looked.reasons.add(&group.name, why);
+            return None;
+        }
+        if parts(&group.primary) {
+            begin_move(fleet, group.id, to, false);
+            return None;
+        }
+        let is_its = |address: &Address| split.instances.contains(address) && may_lead(address);
+        let look = look.for_twin();
+        let mut successors = look.successors();
+        let twin = successors.best_of(is_its).or_else(|| look.abroad(is_its));
+        if twin.is_none() {
+            successors.unfit.retain(|address, _| is_its(address));
+            let why = match successors.unfit.is_empty() {
+                true => "they are drained, or leave".to_owned(),
+                false => successors.against(),
+            };
+            let why = format!("none of its instances can be the primary: {why}");
+            looked.reasons.add(looked.name, why);
+        }
+        let group = group.id;
+        twin.map(|twin| Parting { group, to, twin })
+    }
+
+    /// Both halves have a primary: proxies learn where.
+    fn look_at_followers(&mut self, fleet: &mut Fleet<'_>, looked: &mut Looked<'_>, known: &mut Splitting) {
+        let groups = groups_of(fleet, looked);
+        let ignored = &looked.split.ignored_proxies;
+        let ids = groups.iter().map(|group| group.id).collect();
+        looked.reasons = fleet.lagging_proxies(&ids, ignored);
+        fleet.add_silent_proxies(&ids, ignored, &mut looked.reasons);
+        for group in &groups {
+            if let Some(why) = self.held_back(fleet, group) {
+                looked.reasons.add(&group.name, why);
+            }
+        }
+        if looked.reasons.is_empty() && self.knows_proxies(fleet.now) {
+            let on = looked.split.version;
+            commit(fleet, looked, known, SplitChange::Followed { on });
+        }
+    }
+
+    /// Both halves delete the keys of each other.
+    fn look_at_cleaning(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        looked: &mut Looked<'_>,
+        known: &mut Splitting,
+        left: &BTreeSet<GroupName>,
+        row: &mut SplitRow,
+    ) {
+        let groups = groups_of(fleet, looked);
+        let ids = groups.iter().map(|group| group.id).collect();
+        looked.reasons = fleet.lagging_proxies(&ids, &looked.split.ignored_proxies);
+        let mut others = fleet.state.splits().filter(|(_, name, _)| *name != looked.name);
+        if others
+            .any(|(_, _, other)| other.from == looked.split.from && !matches!(other.stage, SplitStage::Cleaning { .. }))
+        {
+            looked
+                .reasons
+                .add(&looked.split.from, "another part of it leaves first");
+        }
+        for group in &groups {
+            if let Some(why) = lacks_data(fleet.state, group, &fleet.seen.sightings(group.id)) {
+                looked.reasons.add(&group.name, why);
+            }
+        }
+        let may_clean = looked.reasons.is_empty();
+        let chars = fleet.seen.chars(&looked.pool.name, &looked.split.ignored_proxies);
+        let mut waits_for_proxies = !left.is_empty();
+        for group in &groups {
+            let progress = known.cleaning.entry((looked.name.clone(), group.id)).or_default();
+            row.keys_seen += progress.seen;
+            row.keys_deleted += progress.deleted;
+            if !left.contains(&group.name) {
+                continue;
+            }
+            if progress.is_done && progress.unsure > 0 {
+                if chars.is_none() {
+                    // Both halves have the same ones.
+                    row.keys_unsure = row.keys_unsure.max(progress.unsure);
+                    continue;
+                }
+                // All proxies have said by now where they send such keys.
+                *progress = Progress::default();
+            }
+            waits_for_proxies = false;
+            let process = group.primary_member().and_then(|member| member.run_id.clone());
+            if progress.of != process {
+                *progress = Progress {
+                    of: process,
+                    ..Progress::default()
+                };
+            }
+            if progress.is_done {
+                let (on, group) = (looked.split.version, group.name.clone());
+                commit(fleet, looked, known, SplitChange::Cleaned { on, group });
+                return;
+            }
+            if let Some(why) = self.held_back(fleet, group) {
+                looked.reasons.add(&group.name, why);
+                continue;
+            }
+            let joins = fleet
+                .state
+                .membership(group.id)
+                .filter(|membership| membership.is_active());
+            if joins.is_some() {
+                // It would have to copy all keys if too many are deleted meanwhile.
+                looked.reasons.add(&group.name, "instances join it first");
+                continue;
+            }
+            if let Some(fault) = &progress.fault {
+                looked.reasons.add(&group.name, fault);
+            }
+            progress.began = progress.began.filter(|began| fleet.now.since(*began) < PART_MS_MAX);
+            if !may_clean || progress.began.is_some() || fleet.now < progress.rests_until {
+                continue;
+            }
+            progress.began = Some(fleet.now);
+            fleet.steps.push(PlannedStep::Clean(CleanOrder {
+                group: group.id,
+                pool: looked.pool.name.clone(),
+                split: looked.name.clone(),
+                process: progress.of.clone(),
+                from: progress.next.clone(),
+                keys: KEYS_PER_SECOND * PART_MS / 1_000,
+                chars,
+            }));
+        }
+        if waits_for_proxies {
+            row.phase = SplitPhase::Unsure;
+        }
+    }
+}
+
+/// The former primaries that wait outside until the proxies follow.
+fn formers(state: &State) -> impl Iterator<Item = Address> {
+    state.splits().filter_map(|(_, _, split)| match split.stage {
+        SplitStage::Following { former } => Some(former),
+        _ => None,
+    })
+}
+
+/// Whether the former primary of an earlier part of the group still waits outside.
+fn has_former(state: &State, split: &Split) -> bool {
+    let mut splits = state.splits();
+    splits.any(|(_, _, other)| other.from == split.from && matches!(other.stage, SplitStage::Following { .. }))
+}
+
+fn groups_of(fleet: &Fleet<'_>, looked: &Looked<'_>) -> Vec<std::sync::Arc<Group>> {
+    let names = [&looked.split.from, looked.name];
+    let groups = names
+        .into_iter()
+        .filter_map(|name| fleet.state.group_named(name.as_str()));
+    groups.cloned().collect()
+}
+
+/// Commits a step once, and again if nothing came of it.
+fn commit(fleet: &mut Fleet<'_>, looked: &Looked<'_>, known: &mut Splitting, change: SplitChange) {
+    if known
+        .committed
+        .is_due(looked.name.clone(), looked.split.version, fleet.now)
+    {
+        let change = PlannedWorkChange::Split {
+            pool: looked.pool.name.clone(),
+            group: looked.name.clone(),
+            change,
+        };
+        fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
+    }
+}

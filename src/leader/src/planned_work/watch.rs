@@ -1,0 +1,430 @@
+//! The next steps of the drains that are wanted: the leader compares them with what it sees.
+//!
+//! ```text
+//! primaries on the host ----> move some, wait until the proxies follow, again
+//! none left, all in sync ---> the host may be rebooted
+//! other processes, in sync -> the drain ends, the primaries move back
+//! ```
+//!
+//! All that is remembered here is lost with the leadership, and costs its successor a moment at most.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::ring::CharSign;
+use cfgserver_model::{
+    Address, Age, ClusterPicture, Drain, DrainStage, Group, GroupId, Instant, Member, RedisClusterName, Revision,
+    Sighting, Times,
+};
+use cfgserver_redis_cluster::HostShards;
+use cfgserver_state::{Command, PlannedWorkChange, State};
+use fleet::{Fleet, Reasons, begin_move};
+use given_up::GivenUpMoves;
+pub(super) use last::Last;
+
+use super::instances::{holds_host, is_no_copy, out_of_sync, passes_on};
+use super::placement::Wish;
+use super::split::Splitting;
+use super::{BalanceRow, CleanOrder, DrainRow, PlannedStatus, Visit, drain_rows, waits};
+
+/// How many primaries move at the same time. Proxies that restart for a change do so once for all of them.
+pub const MOVES_AT_ONCE: usize = 4;
+/// How often is looked while something is to move, and while a host is away.
+const LOOK_EVERY_MS: Age = 50;
+const LOOK_IDLE_MS: Age = 500;
+/// Groups that are looked at in a millisecond at most, on average: failovers are planned on the same thread.
+const LOOKS_PER_MS: Age = 20;
+/// A new leader moves nothing before the nodes have sent it the proxies that they know.
+const PROXIES_KNOWN_MS: Age = 2_000;
+/// How long a group rests after a move that was refused or given up.
+const REFUSED_MS: Age = 2_000;
+/// When a step is committed again that had no effect.
+const COMMIT_AGAIN_MS: Age = 1_000;
+/// How often INFO is asked for while an instance is not in sync.
+const REFRESH_EVERY_MS: Age = 300;
+
+/// What is wrong with a proxy that no step may leave behind.
+const LAGS: &str = "still sends requests to a former primary";
+/// Why a proxy would not follow the next step.
+pub(super) const SILENT: &str = "its agent is silent (if the proxy is gone: cfgserver forget-proxy ADDRESS)";
+
+/// What the leader sees of the fleet.
+pub trait Observed {
+    fn sightings(&self, group: GroupId) -> BTreeMap<Address, Sighting>;
+    /// The proxies that run an earlier version of a pool, and those of which nobody knows what they run.
+    fn behind(&self, _pool: &PoolName, _version: Revision) -> Vec<String> {
+        Vec::new()
+    }
+    /// The processors of all proxies of a pool but those; `None` if they differ, or one does not say.
+    fn chars(&self, _pool: &PoolName, _ignored: &BTreeSet<String>) -> Option<CharSign> {
+        None
+    }
+    /// The last picture of a Redis Cluster.
+    fn redis_cluster(&self, _name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        None
+    }
+
+    /// A Sentinel of others that watches a group.
+    fn foreign_sentinel(&self, _group: GroupId) -> Option<Address> {
+        None
+    }
+    /// The users of the primary that could not log in at replicas of a group.
+    fn lacking_logins(&self, _group: &Group) -> BTreeMap<Address, Vec<String>> {
+        BTreeMap::new()
+    }
+    /// The proxies that use these groups, and whether each has followed their last moves.
+    fn proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, bool> {
+        BTreeMap::new()
+    }
+    /// How many proxies that use these groups restart for a new primary.
+    fn restarting_proxies(&self, _groups: &BTreeSet<GroupId>) -> u64 {
+        0
+    }
+    /// The proxies that use these groups and would not follow a move, because their agents are silent, and for how long.
+    fn silent_proxies(&self, _groups: &BTreeSet<GroupId>) -> BTreeMap<String, Age> {
+        BTreeMap::new()
+    }
+}
+
+/// Something to do for planned work.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlannedStep {
+    /// Move the primary of a group.
+    Move {
+        group: GroupId,
+        to: Address,
+        /// The last writes may be lost: Redis before 6.2.
+        write_loss: bool,
+    },
+    /// Make a group two: both instances become primaries at one moment.
+    Part { group: GroupId, to: Address, twin: Address },
+    /// Delete keys that another group has. The result goes to [`PlannedWatch::cleaned`].
+    Clean(CleanOrder),
+    /// Put a command into the log. Its effect shows in the state.
+    Commit(Command),
+    /// Read INFO of the instances of a group now.
+    Refresh(GroupId),
+    /// Do something at an instance that is no member. The result goes to [`PlannedWatch::visited`].
+    Visit(Visit),
+}
+
+/// What one leadership remembers of planned work.
+#[derive(Debug, Default)]
+pub struct PlannedWatch {
+    since: Instant,
+    pub(super) look_at: Instant,
+    /// Why a move was refused, and when.
+    refused: BTreeMap<GroupId, (String, Instant)>,
+    given_up: GivenUpMoves,
+    /// For how long writes were held back by the last move of a group.
+    pauses: BTreeMap<GroupId, Age>,
+    /// What each drain had reached, and since when.
+    reached: Last<IpAddr, (Revision, u64)>,
+    /// What was committed last, and when.
+    committed: Last<IpAddr, Revision>,
+    refreshed: BTreeMap<GroupId, Instant>,
+    rows: Vec<DrainRow>,
+    /// Primaries that are spread.
+    balance: Option<BalanceRow>,
+    /// How many of them were left, and since when.
+    spreading: Last<(), u64>,
+    wishes_committed: Last<(), Revision>,
+    /// The groups that began to move for a wish lately, and when.
+    pub(super) last_wishes: BTreeMap<GroupId, Instant>,
+    outsiders: instance_changes::Outsiders,
+    pub(super) splitting: Splitting,
+}
+
+impl PlannedWatch {
+    /// A leadership that begins now.
+    pub fn new(now: Instant) -> Self {
+        Self {
+            since: now,
+            ..Self::default()
+        }
+    }
+
+    /// When to look next; `None` while there is no planned work.
+    pub fn look_at(&self, state: &State) -> Option<Instant> {
+        state.has_planned_work().then_some(self.look_at)
+    }
+
+    /// Whether to look now.
+    pub fn is_due(&self, state: &State, now: Instant) -> bool {
+        self.has_parted(state) || self.look_at(state).is_some_and(|at| at <= now)
+    }
+
+    /// A move was refused, or given up.
+    pub fn refused(&mut self, group: GroupId, why: String, now: Instant) {
+        self.refused.insert(group, (why, now));
+    }
+
+    /// An operator wants the next move of a group now, however many were given up.
+    pub fn resumed(&mut self, state: &State, group: GroupId) {
+        self.refused.remove(&group);
+        self.given_up.resume(group, state.header().now);
+        self.look_at = Instant::default();
+    }
+
+    /// A primary has moved; its writes were held back for so long.
+    pub fn moved(&mut self, group: GroupId, pause_ms: Age) {
+        self.pauses.insert(group, pause_ms);
+    }
+
+    /// What was seen last. [`PlannedStatus::updated`] adds what is on record.
+    pub fn status(&self, state: &State) -> PlannedStatus {
+        PlannedStatus {
+            planned_work: state.header().planned_work,
+            others: None,
+            drains: self.rows.clone(),
+            balance: self.balance.clone(),
+            redis_clusters: Vec::new(),
+            splits: self.splitting.rows.clone(),
+            unsure: Vec::new(),
+            groups: self.outsiders.rows.clone(),
+            copies_left_ms: self.outsiders.copies_left_ms,
+            // The leader does this after each event, and thousands of instances may have left.
+            unused: Vec::new(),
+        }
+    }
+
+    /// The next steps. `is_busy` says whether a failover of a group is being asked for.
+    pub fn look(
+        &mut self,
+        state: &State,
+        seen: &dyn Observed,
+        is_busy: &dyn Fn(GroupId) -> bool,
+        times: Times,
+        now: Instant,
+    ) -> Vec<PlannedStep> {
+        // A new leader that stalls has not heard the other nodes meanwhile.
+        let was_new = self.look_at > self.since && !self.knows_proxies(self.look_at);
+        if was_new && now.since(self.look_at) >= PROXIES_KNOWN_MS {
+            self.since = now;
+        }
+        let concerned = state.groups_with_planned_work();
+        self.pauses.retain(|id, _| concerned.contains(id));
+        self.given_up.count(state, &concerned);
+        self.refused.retain(|_, (_, at)| now.since(*at) < REFUSED_MS);
+        self.refreshed.retain(|_, at| now.since(*at) < REFRESH_EVERY_MS);
+        self.reached.retain(|host| state.drain(*host).is_some());
+        self.committed.retain(|host| state.drain(*host).is_some());
+        let is_moving = |id: &GroupId| is_busy(*id) || state.group(*id).is_some_and(|group| moves_by_plan(group));
+        let waits_for_last = !self.knows_proxies(now) || concerned.iter().any(is_moving);
+        let mut fleet = Fleet {
+            state,
+            seen,
+            times,
+            now,
+            room: if waits_for_last { 0 } else { MOVES_AT_ONCE },
+            steps: Vec::new(),
+        };
+        let mut rows = drain_rows(state);
+        let mut is_idle = true;
+        for (row, (host, drain)) in rows.iter_mut().zip(state.drains()) {
+            let shards = HostShards::of(state, &|name| seen.redis_cluster(name), *host, drain);
+            let (reasons, left) = self.look_at_host(&mut fleet, (*host, drain), &shards);
+            is_idle &= matches!(drain.stage, DrainStage::Ready { .. }) && left == 0;
+            let since = self.reached.since(*host, (drain.version, left), now);
+            row.waits = reasons.lines();
+            row.waits_ms = if row.waits.is_empty() { 0 } else { now.since(since) };
+            let pauses = drain.primaries.keys().filter_map(|id| self.pauses.get(id));
+            row.longest_pause_ms = pauses.max().copied().unwrap_or(0);
+            row.down = fleet.is_down(*host, &shards);
+        }
+        self.rows = rows;
+        is_idle &= self.look_at_members(&mut fleet);
+        self.balance = self.look_at_wishes(&mut fleet);
+        is_idle &= self.balance.is_none();
+        is_idle &= self.look_at_splits(&mut fleet);
+        let every_ms = if is_idle { LOOK_IDLE_MS } else { LOOK_EVERY_MS };
+        self.look_at = now.plus(every_ms.max(concerned.len() as Age / LOOKS_PER_MS));
+        fleet.steps
+    }
+
+    /// Adds the next steps of one host; returns what it waits for, and how many primaries are left to move.
+    fn look_at_host(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        (host, drain): (IpAddr, &Drain),
+        shards: &HostShards,
+    ) -> (Reasons, u64) {
+        let groups = fleet.state.groups_of_drain(host, drain);
+        let mut reasons = fleet.lagging_proxies(&groups, &drain.ignored_proxies);
+        let proxies_follow = reasons.is_empty() && self.knows_proxies(fleet.now);
+        let moving = match drain.is_in_force() {
+            true => fleet.state.primaries_on(host).map(|group| group.id).collect(),
+            false => drain.primaries.keys().copied().collect(),
+        };
+        let is_any_silent = fleet.add_silent_proxies(&moving, &drain.ignored_proxies, &mut reasons);
+        let may_move = proxies_follow && !is_any_silent;
+        let room = fleet.room;
+        if !may_move {
+            fleet.room = 0;
+        }
+        let left = if drain.is_in_force() {
+            let mut left = 0;
+            for group in fleet.state.primaries_on(host) {
+                self.move_away(fleet, group, drain, &mut reasons);
+                left += 1;
+            }
+            if left == 0 {
+                self.look_at_instances(fleet, (host, drain), (proxies_follow, shards), &mut reasons);
+            }
+            left
+        } else {
+            self.give_back(fleet, (host, drain), shards, &mut reasons);
+            drain.primaries.len()
+        };
+        if !may_move {
+            fleet.room = room;
+        }
+        if shards.left > 0 || !matches!(drain.stage, DrainStage::Ready { .. }) {
+            shards.waits.iter().for_each(|(what, why)| reasons.add(what, why));
+        }
+        (reasons, left as u64 + shards.left)
+    }
+
+    /// Whether the nodes have sent this leader the proxies that they know.
+    pub(super) fn knows_proxies(&self, now: Instant) -> bool {
+        now.since(self.since) >= PROXIES_KNOWN_MS
+    }
+
+    /// Why a primary cannot move now.
+    pub(super) fn held_back(&self, fleet: &Fleet<'_>, group: &Group) -> Option<String> {
+        let foreign = fleet.seen.foreign_sentinel(group.id);
+        let waits = waits(fleet.state, group, foreign, fleet.times.wall);
+        let waits = waits.filter(|_| !defects::is_on(Mutation::PlannedWorkNeverWaits));
+        let refused = || self.refused.get(&group.id).map(|(why, _)| why.clone());
+        let waits = waits.map(|waits| waits.to_string()).or_else(refused);
+        let given_up = || self.given_up.last(group, fleet.times);
+        waits.or_else(|| given_up().map(|given_up| given_up.to_string()))
+    }
+
+    fn move_away(&self, fleet: &mut Fleet<'_>, group: &Group, drain: &Drain, reasons: &mut Reasons) {
+        if let Some(why) = self.held_back(fleet, group) {
+            // Its own move is no reason to wait.
+            if !moves_by_plan(group) {
+                reasons.add(&group.name, why);
+            }
+            return;
+        }
+        let seen = fleet.seen.sightings(group.id);
+        match Wish::Drain.destination(fleet.look(group, &seen)) {
+            Ok(to) => begin_move(fleet, group.id, to, drain.write_loss),
+            Err(why) => reasons.add(&group.name, why),
+        }
+    }
+
+    /// No primary is left on the host: whether it may be rebooted, or has been.
+    fn look_at_instances(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        (host, drain): (IpAddr, &Drain),
+        (proxies_follow, shards): (bool, &HostShards),
+        reasons: &mut Reasons,
+    ) {
+        let (mut is_ready, mut is_back, mut instances) = (
+            proxies_follow && shards.waits.is_empty(),
+            shards.back == shards.nodes,
+            shards.nodes,
+        );
+        let (state, groups) = (fleet.state, fleet.state.groups_on(host));
+        for group in groups.into_iter().filter_map(|id| state.group(id)) {
+            let seen = fleet.seen.sightings(group.id);
+            for (address, member) in own_on(group, host) {
+                let fault = out_of_sync(group, &seen, *address);
+                let facts = seen.get(address).and_then(|sighting| sighting.facts.as_ref());
+                let run_id = facts.map(|facts| &facts.run_id);
+                let is_down = seen.get(address).is_some_and(|sighting| sighting.verdict.is_down());
+                let is_new = match &drain.stage {
+                    DrainStage::Ready { processes } => {
+                        run_id.is_some() && run_id != processes.get(address).and_then(Option::as_ref)
+                    }
+                    _ => false,
+                };
+                is_back &= is_new && fault.is_none();
+                instances += 1;
+                if is_new && fault.is_some() {
+                    self.refresh(fleet, group.id);
+                }
+                // One that is off already is no obstacle.
+                let fault = holds_host(group, &seen, *address).filter(|_| !is_down);
+                let is_unknown = !is_down && run_id != member.run_id.as_ref();
+                let fault = fault.or(is_unknown.then_some("a new process".into()));
+                let fault = fault.or(group.failover.is_some().then_some("a failover is in progress".into()));
+                let fault =
+                    fault.or(passes_on(state, group, &seen, *address).then_some("other replicas copy it".into()));
+                let Some(fault) = fault else { continue };
+                is_ready = false;
+                if drain.stage == DrainStage::Moving {
+                    reasons.add(address, fault);
+                    self.refresh(fleet, group.id);
+                }
+            }
+        }
+        let on = drain.version;
+        if drain.stage == DrainStage::Moving && is_ready {
+            self.commit(fleet, (host, on), PlannedWorkChange::HostReady { host, on });
+        } else if is_back && instances > 0 && !defects::is_on(Mutation::DrainForgotten) {
+            let on = Some(on);
+            self.commit(fleet, (host, drain.version), PlannedWorkChange::EndDrain { host, on });
+        }
+    }
+
+    /// For how long as many primaries as now were left to spread.
+    pub(super) fn spreads_for(&mut self, left: u64, now: Instant) -> Age {
+        now.since(self.spreading.since((), left, now))
+    }
+
+    /// Commits a change of wishes once, and again if nothing came of it.
+    pub(super) fn commit_wishes(&mut self, fleet: &mut Fleet<'_>, change: PlannedWorkChange) {
+        if self.wishes_committed.is_due((), fleet.state.revision(), fleet.now) {
+            fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
+        }
+    }
+
+    pub(super) fn refresh(&mut self, fleet: &mut Fleet<'_>, group: GroupId) {
+        // Each look asks for it: that must not put off the next time.
+        if let Entry::Vacant(entry) = self.refreshed.entry(group) {
+            entry.insert(fleet.now);
+            fleet.steps.push(PlannedStep::Refresh(group));
+        }
+    }
+
+    /// Commits a change once, and again if nothing came of it.
+    fn commit(&mut self, fleet: &mut Fleet<'_>, (host, on): (IpAddr, Revision), change: PlannedWorkChange) {
+        if self.committed.is_due(host, on, fleet.now) {
+            fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
+        }
+    }
+}
+
+/// The members of a group on a host, but for those in quarantine.
+fn own_on(group: &Group, host: IpAddr) -> impl Iterator<Item = (&Address, &Member)> {
+    let members = group
+        .members
+        .iter()
+        .filter(move |(address, _)| group.is_on(**address, |ip| ip == host));
+    members.filter(|(_, member)| member.quarantine.is_none())
+}
+
+/// A planned failover is under way, and its primary has not moved yet.
+pub(super) fn moves_by_plan(group: &Group) -> bool {
+    let failover = group.failover.as_ref();
+    failover.is_some_and(|open| open.kind.is_planned() && open.is_undecided())
+}
+
+pub(super) mod fleet;
+mod give_back;
+mod given_up;
+mod instance_changes;
+mod last;
+mod pace;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

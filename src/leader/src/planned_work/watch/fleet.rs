@@ -1,0 +1,113 @@
+//! One look at the fleet: what is there, how many primaries may begin to move, and the steps that come of it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Address, Group, GroupId, Instant, Times};
+use cfgserver_redis_cluster::HostShards;
+use cfgserver_state::State;
+
+use super::{LAGS, Observed, PlannedStep, SILENT, own_on};
+use crate::planned_work::DrainRow;
+use crate::planned_work::instances::{GroupView, is_dead};
+use crate::planned_work::placement::Seen;
+
+pub(crate) struct Fleet<'a> {
+    pub(crate) state: &'a State,
+    pub(crate) seen: &'a dyn Observed,
+    pub(crate) times: Times,
+    pub(crate) now: Instant,
+    /// How many more primaries may begin to move.
+    pub(crate) room: usize,
+    pub(crate) steps: Vec<PlannedStep>,
+}
+
+/// What a host waits for: each reason with its groups.
+#[derive(Default)]
+pub(crate) struct Reasons(pub(crate) BTreeMap<String, Vec<String>>);
+
+impl Reasons {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn add(&mut self, what: impl ToString, why: impl ToString) {
+        self.0.entry(why.to_string()).or_default().push(what.to_string());
+    }
+
+    pub(crate) fn lines(self) -> Vec<String> {
+        let line = |(why, what): (String, Vec<String>)| match what.as_slice() {
+            [one] => format!("{one}: {why}"),
+            several => format!("{} and {} more: {why}", several[0], several.len() - 1),
+        };
+        self.0.into_iter().map(line).collect()
+    }
+}
+
+impl<'a> Fleet<'a> {
+    pub(crate) fn look<'b>(&'b self, group: &'b Group, seen: &'b Seen) -> GroupView<'b> {
+        GroupView::new(self.state, group, seen, self.times, self.now)
+    }
+
+    /// Whether no instance of a host answers.
+    pub(crate) fn is_down(&self, host: IpAddr, shards: &HostShards) -> bool {
+        let groups = self
+            .state
+            .groups_on(host)
+            .into_iter()
+            .filter_map(|id| self.state.group(id));
+        let verdicts = groups.flat_map(|group| {
+            let seen = self.seen.sightings(group.id);
+            let own = own_on(group, host).map(|(address, _)| seen.get(address).is_some_and(is_dead));
+            own.collect::<Vec<bool>>()
+        });
+        let mut verdicts = verdicts.chain((shards.nodes > 0).then_some(shards.down == shards.nodes));
+        verdicts
+            .next()
+            .is_some_and(|first| first && verdicts.all(|is_dead| is_dead))
+    }
+
+    /// The proxies that still use former primaries of these groups.
+    pub(crate) fn lagging_proxies(&self, groups: &BTreeSet<GroupId>, ignored: &BTreeSet<String>) -> Reasons {
+        let mut reasons = Reasons::default();
+        for (proxy, follows) in self.seen.proxies(groups) {
+            if !follows && !ignored.contains(&proxy) && !defects::is_on(Mutation::ProxiesLeftBehind) {
+                reasons.add(DrainRow::proxy(&proxy), LAGS);
+            }
+        }
+        reasons
+    }
+
+    /// Adds the proxies that would not follow a move of these groups; returns whether there are any.
+    pub(crate) fn add_silent_proxies(
+        &self,
+        moving: &BTreeSet<GroupId>,
+        ignored: &BTreeSet<String>,
+        reasons: &mut Reasons,
+    ) -> bool {
+        let silent = self.seen.silent_proxies(moving).into_keys();
+        let silent: Vec<String> = silent.filter(|proxy| !ignored.contains(proxy)).collect();
+        for proxy in &silent {
+            reasons.add(DrainRow::proxy(proxy), SILENT);
+        }
+        !silent.is_empty()
+    }
+
+    /// What proxies speak against the next move of one of these groups.
+    pub(crate) fn proxies_against(&self, groups: &BTreeSet<GroupId>) -> Reasons {
+        let ignored = BTreeSet::new();
+        let mut reasons = self.lagging_proxies(groups, &ignored);
+        self.add_silent_proxies(groups, &ignored, &mut reasons);
+        reasons
+    }
+}
+
+/// Begins to move a primary, unless enough others move, or this one does already.
+pub(crate) fn begin_move(fleet: &mut Fleet<'_>, group: GroupId, to: Address, write_loss: bool) {
+    let moves = |step: &PlannedStep| matches!(step, PlannedStep::Move { group: known, .. } if *known == group);
+    if fleet.room > 0 && !fleet.steps.iter().any(moves) {
+        fleet.room -= 1;
+        fleet.steps.push(PlannedStep::Move { group, to, write_loss });
+    }
+}

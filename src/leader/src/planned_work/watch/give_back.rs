@@ -1,0 +1,115 @@
+//! The steps after a drain: the primaries move back to their host.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cfgserver_failover::planner::{Elsewhere, needs_upgrade};
+use cfgserver_model::{Address, Drain, Group, GroupId, TakenPrimary};
+use cfgserver_redis_cluster::HostShards;
+use cfgserver_state::PlannedWorkChange;
+
+use super::fleet::{Fleet, Reasons, begin_move};
+use super::{PlannedWatch, moves_by_plan, own_on};
+use crate::planned_work::Waits;
+use crate::planned_work::instances::holds_host;
+use crate::planned_work::placement::Wish;
+
+impl PlannedWatch {
+    /// The drain is over: its primaries move back.
+    pub(super) fn give_back(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        (host, drain): (IpAddr, &Drain),
+        shards: &HostShards,
+        reasons: &mut Reasons,
+    ) {
+        let state = fleet.state;
+        let mut kept: BTreeMap<GroupId, Arc<str>> = BTreeMap::new();
+        for (id, taken) in &drain.primaries {
+            let Some(group) = state.group(*id) else {
+                kept.insert(*id, "the group is gone".into());
+                continue;
+            };
+            if group.primary == taken.address && group.failover.is_some() {
+                // The drain ended while it moved away.
+                reasons.add(&group.name, Waits::FailoverOpen);
+                continue;
+            }
+            if let Some(why) = stays(fleet, group, taken) {
+                kept.insert(*id, why.into());
+                continue;
+            }
+            if let Some(why) = self.held_back(fleet, group) {
+                if !moves_by_plan(group) {
+                    reasons.add(&group.name, why);
+                }
+                continue;
+            }
+            let seen = fleet.seen.sightings(*id);
+            match Wish::Return(taken.address).destination(fleet.look(group, &seen).minding_logins(fleet.seen)) {
+                Ok(to) => begin_move(fleet, *id, to, drain.write_loss),
+                Err(why) => {
+                    reasons.add(&group.name, why);
+                    self.refresh(fleet, *id);
+                }
+            }
+        }
+        if !kept.is_empty() {
+            return self.commit(
+                fleet,
+                (host, drain.version),
+                PlannedWorkChange::KeepPrimaries { host, groups: kept },
+            );
+        }
+        let mut is_in_sync = shards.waits.is_empty();
+        for group in state.groups_on(host).into_iter().filter_map(|id| state.group(id)) {
+            let seen = fleet.seen.sightings(group.id);
+            for (address, _) in own_on(group, host) {
+                if let Some(fault) = holds_host(group, &seen, *address) {
+                    is_in_sync = false;
+                    reasons.add(address, fault);
+                    self.refresh(fleet, group.id);
+                }
+            }
+        }
+        if drain.primaries.is_empty() && is_in_sync {
+            let on = Some(drain.version);
+            self.commit(
+                fleet,
+                (host, drain.version),
+                PlannedWorkChange::ForgetDrain { host, on },
+            );
+        }
+    }
+}
+
+/// Why a primary is not given back.
+fn stays(fleet: &Fleet<'_>, group: &Group, taken: &TakenPrimary) -> Option<&'static str> {
+    if group.primary == taken.address {
+        return Some("it is there");
+    }
+    if !group.members.contains_key(&taken.address) {
+        return Some("the instance has left the group");
+    }
+    let membership = fleet.state.membership(group.id);
+    if membership.is_some_and(|membership| membership.leaving.contains(&taken.address)) {
+        return Some("the instance is to leave the group");
+    }
+    let is_home = |address| fleet.state.home(&group.name) == Some(fleet.state.region(address));
+    if is_home(group.primary) && !is_home(taken.address) {
+        return Some("it is in the home of its pool by now");
+    }
+    let seen = fleet.seen.sightings(group.id);
+    if needs_upgrade(group, &seen, taken.address).is_some() {
+        return Some("its release is too old for the data of the present primary");
+    }
+    if fleet.look(group, &seen).hindrance(taken.address).is_some() {
+        return Some("it would refuse writes or drop keys by now: its maxmemory is smaller, or it cannot save");
+    }
+    let release = |address: &Address| Some(&seen.get(address)?.facts.as_ref()?.release);
+    let its = release(&taken.address)?;
+    let mut others = group.members.keys().filter(|address| **address != taken.address);
+    let is_newer = others.any(|other| release(other).is_some_and(|release| !release.can_follow(its)));
+    is_newer.then_some("it runs a newer release than the copies that would follow it")
+}

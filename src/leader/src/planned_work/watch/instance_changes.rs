@@ -1,0 +1,485 @@
+//! The next steps of groups whose instances change.
+//!
+//! ```text
+//! instance that joins -> copies a replica in sync -> follows the primary -> in sync: a member
+//! all members in sync -> the primary moves to one that stays -> the proxies follow -> the others leave, and are detached
+//! ```
+
+use std::borrow::Cow;
+
+use cfgserver_failover::detection::AskError;
+use cfgserver_failover::planner::{self, Elsewhere};
+use cfgserver_model::{Facts, Membership, Role};
+use cfgserver_state::MembersChange;
+use outsiders::{has_more_than_primary, is_here};
+
+use super::pace::Pace;
+use super::*;
+use crate::planned_work::instance_changes::{Newcomer, judge, members_rows, must_detach};
+use crate::planned_work::{GroupData, MembersPhase, MembersRow, Visit, VisitOrder};
+
+/// How often an instance that joins is looked at.
+const JOINING_LOOK_MS: Age = 300;
+/// What was seen longer ago decides nothing.
+const SEEN_MS_MAX: Age = 2_000;
+/// A visit that takes longer has been lost: its requests and orders may take 24 s together.
+const VISIT_MS_MAX: Age = 30_000;
+/// Visits under way at the same time.
+const VISITS_MAX: usize = 64;
+/// While so many are under way, no instance that has left is looked at: hosts that are switched off take long to fail, and the
+/// instances that join must not wait for them.
+const FORMER_VISITS_MAX: usize = 32;
+/// A group is held after so many copies that broke off: each costs its source a fork and all its data on the network.
+const BROKEN_COPIES_MAX: u32 = 2;
+/// A copy that has not begun for so long keeps nobody else waiting. Its source may be saving its data before that, and delay
+/// the copy to serve others with it.
+const BEGIN_MS_MAX: Age = 60_000;
+/// The priority of a replica that has no other one.
+const PRIORITY_DEFAULT: u32 = 100;
+/// Why a copy has not begun.
+const HOST_IS_BUSY: &str = "another copy of these hosts comes first (one per host)";
+
+/// What one leadership knows of instances that are no members.
+#[derive(Debug, Default)]
+pub(super) struct Outsiders {
+    seen: BTreeMap<Address, (Result<Facts, AskError>, Instant)>,
+    visiting: BTreeMap<Address, Instant>,
+    /// Instances that are being ordered to copy a member.
+    ordered: BTreeSet<Address>,
+    /// Why the last such order failed, and when.
+    refused: BTreeMap<Address, (AskError, Instant)>,
+    copies: BTreeMap<Address, CopyProgress>,
+    /// Copies of the group under examination that wait for a busy host.
+    queued_copies: usize,
+    committed: Last<GroupId, Revision>,
+    /// What each group had reached, and since when.
+    reached: Last<GroupId, (Revision, MembersPhase)>,
+    pub(super) rows: Vec<MembersRow>,
+    pace: Pace,
+    /// How long the copies that are left will take.
+    pub(super) copies_left_ms: Option<Age>,
+}
+
+/// How the copies of an instance go.
+#[derive(Clone, Copy, Debug, Default)]
+struct CopyProgress {
+    is_running: bool,
+    broken: u32,
+    /// Since when the instance has tried to begin.
+    begins: Option<Instant>,
+}
+
+/// A group whose instances change, as the leader sees it.
+#[derive(Clone, Copy)]
+struct Changing<'a> {
+    group: &'a Arc<Group>,
+    membership: &'a Membership,
+    seen: &'a BTreeMap<Address, Sighting>,
+}
+
+/// Hosts that send or receive a copy, each with its group: one copy per host, so that none runs out of memory or network.
+type BusyHosts = BTreeMap<IpAddr, GroupId>;
+
+impl PlannedWatch {
+    /// A visit is over: INFO of the instance, or why there is none.
+    pub fn visited(&mut self, address: Address, result: Result<Facts, AskError>, now: Instant) {
+        self.hurry_after_parting(address, now);
+        let known = &mut self.outsiders;
+        known.visiting.remove(&address);
+        if known.ordered.remove(&address) {
+            known.refused.remove(&address);
+            if let Err(why) = result {
+                // What was seen of the instance before still holds.
+                known.refused.insert(address, (why, now));
+                return;
+            }
+        }
+        if let Ok(facts) = &result {
+            let copy = known.copies.entry(address).or_default();
+            let is_running = facts.is_copying();
+            if facts.primary_link_up {
+                copy.broken = 0;
+            } else if copy.is_running && !is_running {
+                copy.broken += 1;
+            }
+            copy.is_running = is_running;
+            let begins = facts.role == Role::Replica && !facts.primary_link_up && !is_running;
+            copy.begins = begins.then(|| copy.begins.unwrap_or(now));
+        }
+        known.seen.insert(address, (result, now));
+    }
+
+    /// Adds the next steps; returns whether there is nothing to do but to look now and then.
+    pub(super) fn look_at_members(&mut self, fleet: &mut Fleet<'_>) -> bool {
+        let (state, now) = (fleet.state, fleet.now);
+        self.outsiders
+            .seen
+            .retain(|address, _| state.outsider(*address).is_some());
+        self.outsiders
+            .copies
+            .retain(|address, _| state.outsider(*address).is_some());
+        self.outsiders
+            .visiting
+            .retain(|_, since| now.since(*since) < VISIT_MS_MAX);
+        self.outsiders.refused.retain(|_, (_, at)| now.since(*at) < REFUSED_MS);
+        self.outsiders.committed.retain(|id| state.membership(*id).is_some());
+        self.outsiders.reached.retain(|id| state.membership(*id).is_some());
+        let mut rows = members_rows(state);
+        let mut busy = self.outsiders.busy_hosts(state, fleet.seen);
+        let mut ready = Vec::new();
+        let mut active = BTreeSet::new();
+        let mut former = Vec::new();
+        let mut more_come = false;
+        // In the order of the groups, like these.
+        let mut unseen = rows.iter_mut();
+        for (id, membership) in state.memberships() {
+            let Some(group) = state.group(*id).cloned() else {
+                continue;
+            };
+            self.fence_former(fleet, &group, membership, &mut former);
+            if !membership.is_active() {
+                continue;
+            }
+            let Some(row) = unseen.next() else {
+                continue;
+            };
+            active.insert(*id);
+            self.look_at_group(fleet, &group, membership, &mut busy, &mut ready, row);
+            let queued_copies = std::mem::take(&mut self.outsiders.queued_copies);
+            more_come |= match row.phase {
+                MembersPhase::Copying => true,
+                MembersPhase::Waiting => row.waits.len() == queued_copies,
+                MembersPhase::Copied | MembersPhase::Leaving | MembersPhase::Held => false,
+            };
+            let reached = (membership.version, row.phase);
+            row.waits_ms = now.since(self.outsiders.reached.since(*id, reached, now));
+        }
+        // The longest unseen first: each has its turn.
+        former.sort_unstable();
+        for (_, group, address) in former {
+            if self.outsiders.visiting.len() < FORMER_VISITS_MAX {
+                self.visit(fleet, group, address, VisitOrder::Look);
+            }
+        }
+        // Proxies restart once for all groups that are ready.
+        let proxies = fleet.seen.proxies(&active);
+        let is_batch = ready.len() >= MOVES_AT_ONCE || proxies.is_empty() || !more_come;
+        let moving: BTreeSet<GroupId> = ready.iter().map(|(id, _)| *id).collect();
+        let silent = fleet.seen.silent_proxies(&moving).into_keys().next();
+        let silent = silent.map(|proxy| format!("proxy {proxy}: {SILENT}"));
+        let lagging = proxies.iter().find(|(_, follows)| !**follows);
+        let lagging = lagging.map(|(proxy, _)| format!("proxy {proxy} {LAGS}"));
+        if let Some(why) = lagging.or(silent) {
+            let names = ready.iter().filter_map(|(id, _)| Some(state.group(*id)?.name.as_str()));
+            let names: BTreeSet<&str> = names.collect();
+            for row in rows.iter_mut().filter(|row| names.contains(row.group.as_str())) {
+                row.waits.push(why.clone());
+            }
+        } else if is_batch {
+            for (group, to) in ready {
+                let write_loss = false;
+                begin_move(fleet, group, to, write_loss);
+            }
+        }
+        self.outsiders.copies_left_ms = self.outsiders.pace.note(&rows, now);
+        self.outsiders.rows = rows;
+        active.is_empty()
+    }
+
+    fn look_at_group(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        group: &Arc<Group>,
+        membership: &Membership,
+        busy: &mut BusyHosts,
+        ready: &mut Vec<(GroupId, Address)>,
+        row: &mut MembersRow,
+    ) {
+        let given_up = self.given_up.last(group, fleet.times);
+        if given_up.is_some_and(|given_up| given_up.is_held()) {
+            row.phase = MembersPhase::Held;
+        }
+        let goes_on = if membership.held.is_some() {
+            false
+        } else if let Some(why) = self.held_back(fleet, group) {
+            // Its own move is no reason to wait.
+            if !moves_by_plan(group) {
+                row.waits.push(why);
+            }
+            false
+        } else {
+            true
+        };
+        let seen = &fleet.seen.sightings(group.id);
+        let of = Changing {
+            group,
+            membership,
+            seen,
+        };
+        let data = GroupData::of(seen.get(&group.primary)).bytes;
+        for address in membership.joining.keys() {
+            let known = self.outsiders.seen.get(address);
+            row.add_copy(known.and_then(|(seen, _)| seen.as_ref().ok()), data);
+            let facts = match self.outsiders.fresh(*address, fleet.now).cloned() {
+                Some(Ok(facts)) => facts,
+                Some(Err(error)) => {
+                    row.waits.push(format!("{address} {}", error.predicate()));
+                    self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
+                    continue;
+                }
+                None => {
+                    self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
+                    continue;
+                }
+            };
+            if must_detach(fleet.state, (group, membership), *address, &facts) {
+                let run_id = facts.run_id.clone();
+                self.visit(fleet, group.id, *address, VisitOrder::Detach { run_id });
+            } else if goes_on {
+                self.look_at_newcomer(fleet, of, *address, &facts, busy, row);
+            }
+            self.visit_again(fleet, group.id, *address, JOINING_LOOK_MS);
+        }
+        if goes_on && membership.joining.is_empty() {
+            self.look_at_leaving(fleet, of, ready, row);
+        }
+    }
+
+    fn look_at_newcomer(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        of: Changing<'_>,
+        address: Address,
+        facts: &Facts,
+        busy: &mut BusyHosts,
+        row: &mut MembersRow,
+    ) {
+        let Changing {
+            group,
+            membership,
+            seen,
+        } = of;
+        let Some(joining) = membership.joining.get(&address) else {
+            return;
+        };
+        if let Some((why, _)) = self.outsiders.refused.get(&address) {
+            return row.waits.push(format!("{address} cannot join: {why}"));
+        }
+        let on = membership.version;
+        let broken = self.outsiders.copies.get(&address).map_or(0, |copy| copy.broken);
+        match judge(group, joining, facts) {
+            Newcomer::Restarted(run_id) => {
+                let change = MembersChange::Restarted { on, address, run_id };
+                self.commit_members(fleet, group.id, on, change);
+            }
+            Newcomer::Unfit(why) => row.waits.push(format!("{address} {why}")),
+            Newcomer::Copies { from, .. } if broken >= BROKEN_COPIES_MAX => {
+                let why = format!(
+                    "{address} broke off {broken} copies of {from}: their logs say why, often client-output-buffer-limit of \
+                     {from}. Then CFG CHANGES RESUME {}",
+                    group.name
+                );
+                let (why, copying) = (why.into(), self.outsiders.copying(group, membership));
+                self.outsiders.copies.remove(&address);
+                self.commit_members(fleet, group.id, on, MembersChange::Hold { on, why, copying });
+            }
+            // What it copied is gone: another member has the data.
+            Newcomer::Copies {
+                from,
+                is_running: false,
+            } if out_of_sync(group, seen, from).is_some() => self.begin_copy(fleet, of, address, busy, row),
+            Newcomer::Copies {
+                from,
+                is_running: false,
+            } if !self.outsiders.can_begin((group, seen), address, from) => {
+                let source = seen.get(&from).and_then(|sighting| sighting.facts.as_ref());
+                let is_old = source.and_then(|source| planner::cannot_load(&facts.release, &source.release));
+                row.waits.push(match is_old {
+                    Some(why) => format!("{address} {why}"),
+                    None => format!("{address} cannot begin to copy {from}: the log of {address} says why"),
+                });
+            }
+            Newcomer::Copies { from, .. } => {
+                row.phase = MembersPhase::Copying;
+                if !row.sources.contains(&from.to_string()) {
+                    row.sources.push(from.to_string());
+                }
+            }
+            Newcomer::Free => match has_more_than_primary(fleet.state, of, joining, address, facts) {
+                Some(why) => row.waits.push(why),
+                None => self.begin_copy(fleet, of, address, busy, row),
+            },
+            Newcomer::Copied => {
+                row.phase = MembersPhase::Copying;
+                if let Some(fault) = out_of_sync(group, seen, group.primary) {
+                    return row.waits.push(format!("the primary {}: {fault}", group.primary));
+                }
+                let (run_id, from) = (joining.run_id.clone(), group.primary);
+                self.visit(fleet, group.id, address, VisitOrder::Copy { run_id, from });
+            }
+            Newcomer::InSync => {
+                if let Some(fault) = out_of_sync(group, seen, group.primary) {
+                    return row.waits.push(format!("the primary {}: {fault}", group.primary));
+                }
+                if !is_here(seen, group.primary, fleet.now) {
+                    return self.refresh(fleet, group.id);
+                }
+                // The primary may have come back without its data, which other replicas still have.
+                let is_careless =
+                    defects::is_on(Mutation::JoinsWithAnyCopy) || defects::is_on(Mutation::JoinsBeforeItsCopy);
+                if !planner::in_sync(group, facts) && !is_careless {
+                    row.waits.push(format!(
+                        "{address} copied other data than {} is known to have",
+                        group.primary
+                    ));
+                    return self.refresh(fleet, group.id);
+                }
+                let member = Member {
+                    run_id: Some(facts.run_id.clone()),
+                    lineage: facts.lineage.clone(),
+                    synced: true,
+                    non_empty: facts.keys > 0,
+                    priority: facts.priority.filter(|priority| *priority != PRIORITY_DEFAULT),
+                    ..Member::default()
+                };
+                let member = Box::new(member);
+                let change = MembersChange::Joined { on, address, member };
+                self.commit_members(fleet, group.id, on, change);
+            }
+        }
+    }
+
+    /// Has an instance copy a replica in sync, so that the primary need not fork; the primary if there is none.
+    fn begin_copy(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        Changing {
+            group,
+            membership,
+            seen,
+        }: Changing<'_>,
+        address: Address,
+        busy: &mut BusyHosts,
+        row: &mut MembersRow,
+    ) {
+        if !self.knows_proxies(fleet.now) {
+            // A new leader does not know yet which copies are on their way.
+            return;
+        }
+        if let Some(fault) = out_of_sync(group, seen, group.primary) {
+            return row.waits.push(format!("the primary {}: {fault}", group.primary));
+        }
+        let in_sync = group
+            .replicas()
+            .filter(|(address, member)| member.quarantine.is_none() && is_no_copy(group, seen, **address).is_none());
+        let mut sources: Vec<Address> = in_sync.map(|(address, _)| *address).collect();
+        sources.extend(sources.is_empty().then_some(group.primary));
+        // A copy from another region would cross the link between them.
+        sources
+            .sort_by_key(|source| Elsewhere::region(fleet.state, *source) != Elsewhere::region(fleet.state, address));
+        let is_free = |address: &Address| busy.get(&address.ip).is_none_or(|owner| *owner == group.id);
+        let from = sources.into_iter().find(is_free).filter(|_| is_free(&address));
+        let Some(from) = from else {
+            self.outsiders.queued_copies += 1;
+            return row.waits.push(HOST_IS_BUSY.to_owned());
+        };
+        busy.insert(address.ip, group.id);
+        busy.insert(from.ip, group.id);
+        if let Some(joining) = membership.joining.get(&address) {
+            let run_id = joining.run_id.clone();
+            self.visit(fleet, group.id, address, VisitOrder::Copy { run_id, from });
+        }
+    }
+
+    /// All instances have joined: the primary moves if it is to leave, and then the others leave.
+    fn look_at_leaving(
+        &mut self,
+        fleet: &mut Fleet<'_>,
+        Changing {
+            group,
+            membership,
+            seen,
+        }: Changing<'_>,
+        ready: &mut Vec<(GroupId, Address)>,
+        row: &mut MembersRow,
+    ) {
+        let stays = |address: &Address| !membership.leaving.contains(address);
+        let staying = group.members.iter().filter(|(address, _)| stays(address));
+        let faults = staying.filter_map(|(address, member)| {
+            let quarantine = member.quarantine.as_deref().map(Cow::Borrowed);
+            let fault = quarantine.or_else(|| is_no_copy(group, seen, *address));
+            // It is about to be rebooted: until it is back, the one that leaves may be the last other copy.
+            let is_drained = fleet.state.has_drained(group, *address);
+            let fault = fault.or(is_drained.then_some("is on a drained host".into()))?;
+            Some(format!("{address} {fault}"))
+        });
+        row.waits
+            .extend(faults.filter(|_| !defects::is_on(Mutation::LeavesTheLastCopy)));
+        if !row.waits.is_empty() {
+            return self.refresh(fleet, group.id);
+        }
+        if !stays(&group.primary) {
+            match Wish::Leave.destination(fleet.look(group, seen).minding_logins(fleet.seen)) {
+                Ok(to) => ready.push((group.id, to)),
+                Err(why) => row.waits.push(why),
+            }
+            return;
+        }
+        let proxies = fleet.seen.proxies(&BTreeSet::from([group.id]));
+        if let Some((proxy, _)) = proxies.iter().find(|(_, follows)| !**follows) {
+            return row.waits.push(format!("proxy {proxy} {LAGS}"));
+        }
+        if !self.knows_proxies(fleet.now) {
+            return;
+        }
+        // INFO comes every ten seconds while all is well, and an instance that has just ended is not judged down yet.
+        let mut staying = group.members.keys().filter(|address| stays(address));
+        let is_here = |address: &Address| is_here(seen, *address, fleet.now);
+        if !staying.all(is_here) && !defects::is_on(Mutation::LeavesTheLastCopy) {
+            return self.refresh(fleet, group.id);
+        }
+        if let Some(address) = membership.leaving.first().copied()
+            && !defects::is_on(Mutation::LeavingForgotten)
+        {
+            let on = membership.version;
+            self.commit_members(fleet, group.id, on, MembersChange::Left { on, address });
+        }
+    }
+
+    /// Looks at an instance if that was last done so long ago.
+    fn visit_again(&mut self, fleet: &mut Fleet<'_>, group: GroupId, address: Address, every_ms: Age) {
+        let at = self.outsiders.seen.get(&address).map(|(_, at)| *at);
+        if at.is_none_or(|at| fleet.now.since(at) >= every_ms) {
+            self.visit(fleet, group, address, VisitOrder::Look);
+        }
+    }
+
+    fn visit(&mut self, fleet: &mut Fleet<'_>, group: GroupId, address: Address, order: VisitOrder) {
+        let visiting = &mut self.outsiders.visiting;
+        if visiting.len() >= VISITS_MAX || visiting.contains_key(&address) {
+            return;
+        }
+        visiting.insert(address, fleet.now);
+        if matches!(order, VisitOrder::Copy { .. }) {
+            // The end of what it copied before is no copy that broke off.
+            let copy = self.outsiders.copies.entry(address).or_default();
+            (copy.is_running, copy.begins) = (false, None);
+            self.outsiders.ordered.insert(address);
+        }
+        fleet.steps.push(PlannedStep::Visit(Visit { group, address, order }));
+    }
+
+    /// Commits a change once, and again if nothing came of it.
+    fn commit_members(&mut self, fleet: &mut Fleet<'_>, group: GroupId, on: Revision, change: MembersChange) {
+        if self.outsiders.committed.is_due(group, on, fleet.now) {
+            let change = PlannedWorkChange::Members { group, change };
+            fleet.steps.push(PlannedStep::Commit(Command::Planned { change }));
+        }
+    }
+}
+
+mod former;
+mod outsiders;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

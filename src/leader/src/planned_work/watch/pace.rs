@@ -1,0 +1,95 @@
+//! How fast copies go, and so for how long the others will take.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Age, Instant};
+
+use crate::planned_work::{MembersPhase, MembersRow};
+
+/// Less than this says nothing about the rest.
+const COPIED_BYTES_MIN: u64 = 16 << 20;
+const COPYING_MS_MIN: Age = 3_000;
+/// After a longer time without a look other copies have begun.
+const LOOK_MS_MAX: Age = 60_000;
+/// What was measured longer ago counts half.
+const COPYING_MS_MAX: Age = 10 * 60_000;
+
+/// What was copied while this node led.
+#[derive(Debug, Default)]
+pub(super) struct Pace {
+    /// What each group lacked at the last look.
+    lacked: BTreeMap<String, u64>,
+    looked_at: Instant,
+    copied_bytes: u64,
+    /// For how long copies were on their way.
+    copying_ms: Age,
+}
+
+impl Pace {
+    /// Notes how far all groups are, and returns how long the rest will take; `None` while that is not known.
+    pub(super) fn note(&mut self, rows: &[MembersRow], now: Instant) -> Option<Age> {
+        let passed_ms = Some(now.since(self.looked_at)).filter(|ms| *ms <= LOOK_MS_MAX);
+        let mut lacked = BTreeMap::new();
+        let mut copied_bytes = 0_u64;
+        for row in rows {
+            let before = self.lacked.remove(&row.group);
+            // Without INFO of the primary nothing is known of the data.
+            let is_known = row.total_bytes > 0 || row.joining.is_empty();
+            let lacks = if is_known { Some(row.lacked_bytes()) } else { before };
+            let Some(lacks) = lacks else { continue };
+            copied_bytes += before.unwrap_or(lacks).saturating_sub(lacks);
+            lacked.insert(row.group.clone(), lacks);
+        }
+        if copied_bytes > 0 || rows.iter().any(|row| row.phase == MembersPhase::Copying) {
+            self.copied_bytes += copied_bytes;
+            self.copying_ms += passed_ms.unwrap_or(0);
+        }
+        (self.lacked, self.looked_at) = (lacked, now);
+        if self.copying_ms > COPYING_MS_MAX {
+            (self.copied_bytes, self.copying_ms) = (self.copied_bytes / 2, self.copying_ms / 2);
+        }
+        let is_measured = self.copied_bytes >= COPIED_BYTES_MIN && self.copying_ms >= COPYING_MS_MIN;
+        let left: u64 = self.lacked.values().sum();
+        let left_ms = u128::from(left) * u128::from(self.copying_ms) / u128::from(self.copied_bytes.max(1));
+        u64::try_from(left_ms).ok().filter(|_| is_measured && left > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(group: &str, copied_gib: u64, total_gib: u64) -> MembersRow {
+        MembersRow {
+            group: group.to_owned(),
+            phase: MembersPhase::Copying,
+            joining: vec!["10.0.0.3:6379".to_owned()],
+            copied_bytes: copied_gib << 30,
+            total_bytes: total_gib << 30,
+            ..MembersRow::default()
+        }
+    }
+
+    #[test]
+    fn the_rest_takes_as_long_as_the_copies_before() {
+        let mut pace = Pace::default();
+        assert_eq!(pace.note(&[row("a", 0, 10), row("b", 0, 10)], Instant(100_000)), None);
+        let rows = [row("a", 2, 10), row("b", 0, 10)];
+        assert_eq!(pace.note(&rows, Instant(106_000)), Some(54_000));
+        // It has joined.
+        let mut joined = row("a", 0, 0);
+        joined.joining.clear();
+        let rows = [joined, row("b", 0, 10)];
+        assert_eq!(pace.note(&rows, Instant(130_000)), Some(30_000));
+        assert_eq!(pace.note(&rows[..1], Instant(130_050)), None, "nothing is left");
+    }
+
+    #[test]
+    fn a_primary_that_is_not_seen_is_no_progress() {
+        let mut pace = Pace::default();
+        pace.note(&[row("a", 1, 10)], Instant(100_000));
+        assert_eq!(pace.note(&[row("a", 0, 0)], Instant(110_000)), None);
+        assert_eq!(pace.note(&[row("a", 1, 10)], Instant(120_000)), None);
+        assert_eq!(pace.copied_bytes, 0);
+    }
+}

@@ -1,0 +1,445 @@
+//! What a leader does next about an open roll-out.
+//!
+//! It goes by the record and by what instances have, so that a new leader continues it. What the engine remembers besides only
+//! watches the instances that this leadership has changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Age, Group, GroupId, GroupName, Instant, Revision, Role, Sightings, Times, Timestamp};
+use cfgserver_state::{FirstGroup, Rollout, RolloutNews, RolloutStage, State};
+
+use super::{KnownSettings, Permit, WantedSettings, is_paused, of_group};
+
+/// Groups that are changed at the same time.
+const GROUPS_AT_ONCE: usize = 32;
+/// What instances have is asked again before a round through all groups, if it is older.
+const KNOWN_MS_MAX: Age = 60_000;
+/// An instance counts as well after its change when INFO is this much newer.
+const SETTLE_MS: Age = 1_000;
+const LOOK_AGAIN_MS: Age = 200;
+const LATER_MS: Age = 1_000;
+
+/// One look at the fleet.
+pub struct RolloutView<'a> {
+    pub state: &'a State,
+    /// The settings that are wanted of the instances of a group.
+    pub wanted: &'a dyn Fn(&Group) -> WantedSettings,
+    /// What instances have.
+    pub known: &'a KnownSettings,
+    pub sightings: &'a dyn Sightings,
+    /// The date; the log's time is not behind the state.
+    pub times: Times,
+    pub now: Instant,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RolloutStep {
+    Idle,
+    /// Ask the instances for their settings, but for those that were asked within this time.
+    Ask(Age),
+    /// Commit how far it is.
+    Note(RolloutNews),
+    /// Give the instances of these groups what is wanted of them, at the same time.
+    Change(Vec<GroupId>),
+    /// Look again after so many milliseconds. The probe sends INFO to these groups meanwhile.
+    Wait(Age, BTreeSet<GroupId>),
+}
+
+/// What came of changing an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Changed {
+    /// It has its settings; the error text if CONFIG REWRITE failed.
+    Set(Result<(), String>),
+    /// It refused one, or has another value than it was given.
+    Refused(String),
+    /// It refused clients from then on, and has its former values again; what it refused.
+    RefusedClients(String),
+    /// It did not reply to the change.
+    Silent(String),
+    /// Nothing was sent.
+    NotSent,
+}
+
+/// An instance that was changed, until it is seen well.
+#[derive(Clone, Copy, Debug)]
+struct Watched {
+    group: GroupId,
+    primary: Address,
+    since: Instant,
+}
+
+/// Where a group is in the roll-out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SettingPlace {
+    /// There is nothing to change.
+    Done,
+    /// It can be changed now.
+    Ready,
+    /// Its failover goes first.
+    Later,
+    /// It is left alone.
+    Left,
+}
+
+enum Health {
+    Well,
+    Unknown,
+    Ill(&'static str),
+}
+
+/// What one leadership does about roll-outs.
+#[derive(Debug, Default)]
+pub struct RolloutEngine {
+    /// The roll-out that all of this is about.
+    begun: Revision,
+    /// When the instances were asked last.
+    asked: Option<Instant>,
+    /// The last group of this round through all groups.
+    after: Option<GroupName>,
+    /// Instances that were well before their change.
+    well: BTreeSet<Address>,
+    watched: BTreeMap<Address, Watched>,
+    /// Instances that got their change from this leadership.
+    tried: BTreeSet<Address>,
+    /// Why the roll-out stops.
+    fault: Option<RolloutStage>,
+    unsaved: BTreeSet<Address>,
+    saved: BTreeSet<Address>,
+}
+
+impl RolloutEngine {
+    pub fn next(&mut self, look: &RolloutView<'_>) -> RolloutStep {
+        let Some(rollout) = look.state.rollout().filter(|rollout| rollout.is_open()) else {
+            *self = Self::default();
+            return RolloutStep::Idle;
+        };
+        if self.begun != rollout.begun {
+            *self = Self {
+                begun: rollout.begun,
+                ..Self::default()
+            };
+        }
+        if self.fault.is_none() {
+            self.fault = self.fallen(look);
+        }
+        if let Some(fault) = &self.fault {
+            return self.note(fault.clone());
+        }
+        // It is news only of those that could not.
+        self.saved.retain(|address| rollout.unsaved.contains(address));
+        if !self.unsaved.is_empty() || !self.saved.is_empty() {
+            return self.note(rollout.stage.clone());
+        }
+        if is_paused(look.state, look.times.wall) {
+            return RolloutStep::Wait(LATER_MS, BTreeSet::new());
+        }
+        let is_old = self.asked.is_none_or(|asked| look.now.since(asked) >= KNOWN_MS_MAX);
+        if is_old && self.after.is_none() && !matches!(rollout.stage, RolloutStage::Soaking { .. }) {
+            self.asked = Some(look.now);
+            return RolloutStep::Ask(KNOWN_MS_MAX);
+        }
+        match &rollout.stage {
+            RolloutStage::Begun => self.choose_first(look, rollout),
+            RolloutStage::First(first) => self.change_first(look, rollout, first),
+            RolloutStage::Soaking { first, until } => {
+                if let Some(group) = look.state.group_named(first.group.as_str())
+                    && let Some((address, reason)) = ill(look, group, first)
+                {
+                    return self.note(stopped(group, address, reason));
+                }
+                match until.0.saturating_sub(look.times.log.0) {
+                    0 => self.note(RolloutStage::Rest),
+                    left => RolloutStep::Wait(left.min(LATER_MS), BTreeSet::new()),
+                }
+            }
+            RolloutStage::Rest => self.change_rest(look, rollout),
+            RolloutStage::Stopped { .. } | RolloutStage::Done => RolloutStep::Idle,
+        }
+    }
+
+    /// Notes what came of changing an instance.
+    pub fn changed(&mut self, group: &Group, address: Address, changed: Changed, now: Instant) {
+        self.tried.insert(address);
+        let reason = match changed {
+            Changed::Set(saved) => {
+                let saved = if saved.is_ok() {
+                    &mut self.saved
+                } else {
+                    &mut self.unsaved
+                };
+                saved.insert(address);
+                if self.well.remove(&address) {
+                    let watched = Watched {
+                        group: group.id,
+                        primary: group.primary,
+                        since: now,
+                    };
+                    self.watched.insert(address, watched);
+                }
+                return;
+            }
+            Changed::NotSent => return,
+            Changed::Refused(text) => format!("refused: {text}"),
+            Changed::RefusedClients(text) => text,
+            Changed::Silent(text) => format!("did not reply: {text}"),
+        };
+        self.fault.get_or_insert(stopped(group, address, &reason));
+    }
+
+    fn note(&self, stage: RolloutStage) -> RolloutStep {
+        RolloutStep::Note(RolloutNews {
+            begun: self.begun,
+            stage,
+            unsaved: self.unsaved.clone(),
+            saved: self.saved.clone(),
+        })
+    }
+
+    /// Forgets what is committed now.
+    pub fn noted(&mut self) {
+        self.unsaved.clear();
+        self.saved.clear();
+    }
+
+    /// The first group that is well, or else the first that can be changed.
+    fn choose_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout) -> RolloutStep {
+        let (mut chosen, mut later) = (None, false);
+        for group in look.state.groups_by_name() {
+            match self.place(look, rollout, group) {
+                SettingPlace::Ready => {
+                    let health = |address: &Address| health(look, group, *address, Instant::default());
+                    let is_well = group
+                        .members
+                        .keys()
+                        .all(|address| matches!(health(address), Health::Well));
+                    let is_ill = |address: &&Address| matches!(health(address), Health::Ill(_));
+                    let first = || FirstGroup {
+                        group: group.name.clone(),
+                        ill: group.members.keys().filter(is_ill).copied().collect(),
+                    };
+                    if is_well {
+                        chosen = Some(first());
+                        break;
+                    }
+                    chosen.get_or_insert_with(first);
+                }
+                SettingPlace::Later => later = true,
+                SettingPlace::Done | SettingPlace::Left => {}
+            }
+        }
+        match chosen {
+            Some(first) => self.note(RolloutStage::First(first)),
+            None if later => RolloutStep::Wait(LATER_MS, BTreeSet::new()),
+            None => self.note(RolloutStage::Done),
+        }
+    }
+
+    fn change_first(&mut self, look: &RolloutView<'_>, rollout: &Rollout, first: &FirstGroup) -> RolloutStep {
+        let Some(group) = look.state.group_named(first.group.as_str()) else {
+            return self.note(RolloutStage::Begun);
+        };
+        match self.place(look, rollout, group) {
+            SettingPlace::Ready => return self.change(look, vec![group.id]),
+            SettingPlace::Later => return RolloutStep::Wait(LATER_MS, BTreeSet::new()),
+            SettingPlace::Left => return self.note(RolloutStage::Begun),
+            SettingPlace::Done => {}
+        }
+        if let Some((address, reason)) = ill(look, group, first) {
+            return self.note(stopped(group, address, reason));
+        }
+        let is_unknown = |address: &Address| {
+            let health = health(look, group, *address, Instant::default());
+            matches!(health, Health::Unknown) && !first.ill.contains(address)
+        };
+        if !self.watched.is_empty() || group.members.keys().any(is_unknown) {
+            return RolloutStep::Wait(LOOK_AGAIN_MS, BTreeSet::from([group.id]));
+        }
+        self.note(match rollout.wanted.soak_ms {
+            0 => RolloutStage::Rest,
+            soak_ms => RolloutStage::Soaking {
+                first: first.clone(),
+                until: Timestamp(look.times.log.0.saturating_add(soak_ms)),
+            },
+        })
+    }
+
+    fn change_rest(&mut self, look: &RolloutView<'_>, rollout: &Rollout) -> RolloutStep {
+        if !self.watched.is_empty() {
+            // A value that harms instances must not reach the next groups before that is seen.
+            let groups = self.watched.values().map(|watched| watched.group);
+            return RolloutStep::Wait(LOOK_AGAIN_MS, groups.collect());
+        }
+        let after = self.after.take();
+        let (mut ready, mut later) = (Vec::new(), false);
+        for group in look.state.groups_by_name() {
+            if after.as_ref().is_some_and(|after| group.name <= *after) {
+                continue;
+            }
+            match self.place(look, rollout, group) {
+                SettingPlace::Ready => ready.push(group.id),
+                SettingPlace::Later => later = true,
+                SettingPlace::Done | SettingPlace::Left => {}
+            }
+            if ready.len() == GROUPS_AT_ONCE {
+                self.after = Some(group.name.clone());
+                break;
+            }
+        }
+        if !ready.is_empty() {
+            return self.change(look, ready);
+        }
+        if after.is_some() {
+            // Groups before this one may have become ready meanwhile.
+            return RolloutStep::Wait(0, BTreeSet::new());
+        }
+        if later {
+            return RolloutStep::Wait(LATER_MS, BTreeSet::new());
+        }
+        self.note(RolloutStage::Done)
+    }
+
+    fn change(&mut self, look: &RolloutView<'_>, groups: Vec<GroupId>) -> RolloutStep {
+        for group in groups.iter().filter_map(|id| look.state.group(*id)) {
+            let is_well =
+                |address: &&Address| matches!(health(look, group, **address, Instant::default()), Health::Well);
+            self.well.extend(group.members.keys().filter(is_well));
+        }
+        RolloutStep::Change(groups)
+    }
+
+    fn place(&self, look: &RolloutView<'_>, rollout: &Rollout, group: &Group) -> SettingPlace {
+        if !is_meant(look.state, &rollout.wanted.only, group) {
+            return SettingPlace::Done;
+        }
+        let wanted = (look.wanted)(group);
+        let has_work = |address: &Address| {
+            let seen = look.known.get(*address);
+            // Once with each roll-out: those that could not save their settings, and those that may lack a part of a value.
+            let is_unsure = || seen.is_some_and(|seen| !seen.unsure(&wanted, &rollout.wanted.unsure).is_empty());
+            let has_once = || rollout.unsaved.contains(address) || is_unsure();
+            seen.is_some_and(|seen| !seen.differences(&wanted).is_empty())
+                || !self.tried.contains(address) && has_once()
+        };
+        if !instances(group).iter().any(has_work) {
+            return SettingPlace::Done;
+        }
+        // A replica that makes its first copy would pass for one that its new settings have cut off.
+        let mut copies = group.members.iter().filter(|(_, member)| member.joining);
+        let is_up = |address: &Address| {
+            let sighting = look.sightings.sighting(group.id, *address);
+            sighting.is_some_and(|sighting| !sighting.verdict.is_down())
+        };
+        if copies.any(|(address, _)| is_up(address)) {
+            return SettingPlace::Later;
+        }
+        let foreign = look.sightings.foreign_sentinels(group.id, look.now);
+        match of_group(group, foreign.first().copied(), look.times.wall) {
+            Permit::Granted => SettingPlace::Ready,
+            Permit::Later => SettingPlace::Later,
+            Permit::Refused(_) => SettingPlace::Left,
+        }
+    }
+
+    /// An instance that is not well since it was changed. Those that are, and those that left their group, are watched no
+    /// longer.
+    fn fallen(&mut self, look: &RolloutView<'_>) -> Option<RolloutStage> {
+        let mut fallen = None;
+        self.watched.retain(|address, watched| {
+            let group = look.state.group(watched.group);
+            let Some(group) = group.filter(|group| group.members.contains_key(address)) else {
+                return false;
+            };
+            if group.failover.is_some() {
+                // The change may be its cause: that shows when it is over.
+                return true;
+            }
+            let is_down = || {
+                let sighting = look.sightings.sighting(group.id, *address);
+                sighting.is_some_and(|sighting| sighting.verdict.is_down())
+            };
+            match health(look, group, *address, watched.since.plus(SETTLE_MS)) {
+                Health::Well => return false,
+                // Replicas connect to a new primary.
+                _ if group.primary != watched.primary && !is_down() => return false,
+                Health::Unknown => {}
+                Health::Ill(reason) => {
+                    fallen.get_or_insert(stopped(group, *address, reason));
+                }
+            }
+            true
+        });
+        fallen
+    }
+}
+
+/// Whether a group is among those that a roll-out is for: by its name, or by that of a pool.
+pub fn is_meant(state: &State, only: &[String], group: &Group) -> bool {
+    let is_named = |name: &str| only.iter().any(|only| only == name);
+    let mut pools = state.pools_of(&group.name).iter();
+    only.is_empty() || is_named(group.name.as_str()) || pools.any(|pool| is_named(pool.as_str()))
+}
+
+/// The instances of a group in the order in which they are changed: the primary is the last.
+pub fn instances(group: &Group) -> Vec<Address> {
+    let replicas = group.replicas().map(|(address, _)| *address);
+    let all = replicas.chain(std::iter::once(group.primary));
+    let is_ours = |address: &Address| {
+        group
+            .members
+            .get(address)
+            .is_some_and(|member| member.quarantine.is_none())
+    };
+    all.filter(is_ours).collect()
+}
+
+/// Whether the instances of a group may be changed right now, by the roll-out that was planned with `planned`. `foreign` is a
+/// Sentinel of others that watches the group.
+pub fn may_change(state: &State, begun: Revision, planned: &Group, foreign: Option<Address>, wall: Timestamp) -> bool {
+    let is_open = |rollout: &Arc<Rollout>| rollout.is_open() && rollout.begun == begun;
+    let group = state.group(planned.id).filter(|group| group.primary == planned.primary);
+    let permit = group.map(|group| of_group(group, foreign, wall));
+    state.rollout().is_some_and(is_open) && permit == Some(Permit::Granted) && !is_paused(state, wall)
+}
+
+fn stopped(group: &Group, instance: Address, reason: &str) -> RolloutStage {
+    RolloutStage::Stopped {
+        group: group.name.clone(),
+        instance,
+        reason: reason.into(),
+    }
+}
+
+/// An instance of the first group that is not well any more. A failover has reasons of its own.
+fn ill(look: &RolloutView<'_>, group: &Group, first: &FirstGroup) -> Option<(Address, &'static str)> {
+    if group.failover.is_some() {
+        return None;
+    }
+    let mut members = group.members.keys().filter(|address| !first.ill.contains(address));
+    members.find_map(|address| match health(look, group, *address, Instant::default()) {
+        Health::Ill(reason) => Some((*address, reason)),
+        Health::Well | Health::Unknown => None,
+    })
+}
+
+/// How an instance is, by an INFO that is not older than `since`.
+fn health(look: &RolloutView<'_>, group: &Group, address: Address, since: Instant) -> Health {
+    let Some(sighting) = look.sightings.sighting(group.id, address) else {
+        return Health::Unknown;
+    };
+    if sighting.verdict.is_down() {
+        return Health::Ill("does not answer any more");
+    }
+    let is_new = sighting.facts_at.is_some_and(|at| at >= since);
+    match sighting.facts.filter(|_| is_new) {
+        None => Health::Unknown,
+        Some(facts) if facts.role == Role::Replica && !facts.primary_link_up => {
+            Health::Ill("does not replicate any more")
+        }
+        Some(_) => Health::Well,
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,128 @@
+//! What was denied: the entries of ACL LOG.
+
+use std::collections::VecDeque;
+
+use crate::{Age, Instant};
+
+/// Entries that are kept, as in Redis.
+const ENTRIES_MAX: usize = 128;
+/// How many of the last entries are searched for one of the same kind.
+const SEARCHED_MAX: usize = 10;
+/// How long such an entry is counted up instead of followed by another one.
+const SAME_MS: Age = 60_000;
+/// Bytes of a name or channel that are kept.
+const TEXT_BYTES_MAX: usize = 128;
+
+named_enum! {
+    /// Why something was denied. A later reason tells more: it was found after the earlier ones had been ruled out.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Reason {
+        /// The user may not send this command.
+        Command = "command",
+        /// The password is wrong, or there is no such user.
+        Login = "auth",
+        /// The user may not use this channel.
+        Channel = "channel",
+    }
+
+    /// As ACL LOG names it.
+    pub fn name;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Denial {
+    pub reason: Reason,
+    /// The command or channel, or the command with which the client tried to log in.
+    pub object: String,
+    /// The user, or the name with which the client tried to log in.
+    pub user: String,
+    /// The line of the connection in CLIENT LIST.
+    pub client: String,
+}
+
+impl Denial {
+    /// A denial whose texts are no longer than what is kept.
+    pub fn new(reason: Reason, object: &[u8], user: &[u8], client: String) -> Self {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]).into_owned();
+        Self {
+            reason,
+            object: text(object),
+            user: text(user),
+            client,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoggedDenial {
+    pub denial: Denial,
+    /// How many of them there were.
+    pub count: u64,
+    /// When the last one was.
+    pub at: Instant,
+}
+
+/// The last denials, the latest first. Full: the oldest entry is dropped.
+#[derive(Debug, Default)]
+pub struct DenialLog(VecDeque<LoggedDenial>);
+
+impl DenialLog {
+    /// Adds a denial, or counts it where the same one is logged already.
+    pub fn note(&mut self, denial: Denial, now: Instant) {
+        let same = |LoggedDenial { denial: known, at, .. }: &LoggedDenial| {
+            now.since(*at) <= SAME_MS
+                && (known.reason, &known.object, &known.user) == (denial.reason, &denial.object, &denial.user)
+        };
+        let known = self.0.iter().take(SEARCHED_MAX).position(same);
+        let count = known
+            .and_then(|index| self.0.remove(index))
+            .map_or(0, |known| known.count)
+            + 1;
+        self.0.push_front(LoggedDenial { denial, count, at: now });
+        self.0.truncate(ENTRIES_MAX);
+    }
+
+    pub fn latest(&self, count: usize) -> Vec<LoggedDenial> {
+        self.0.iter().take(count).cloned().collect()
+    }
+
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn denial(object: &str) -> Denial {
+        Denial::new(Reason::Command, object.as_bytes(), b"joe", "id=1".to_owned())
+    }
+
+    #[test]
+    fn the_same_within_a_minute_is_counted_and_comes_first() {
+        let mut log = DenialLog::default();
+        for (object, at) in [("a", 1), ("b", 2), ("a", 3), ("a", 60_003), ("a", 120_004)] {
+            log.note(denial(object), Instant(at));
+        }
+        let shown: Vec<_> = log
+            .latest(9)
+            .into_iter()
+            .map(|one| (one.denial.object, one.count))
+            .collect();
+        let expected = [("a", 1), ("a", 3), ("b", 1)].map(|(object, count)| (object.to_owned(), count));
+        assert_eq!(shown, expected);
+        log.clear();
+        assert!(log.latest(9).is_empty());
+    }
+
+    #[test]
+    fn the_log_and_its_texts_are_bounded() {
+        let mut log = DenialLog::default();
+        for number in 0..1_000 {
+            log.note(denial(&format!("{number:0>200}")), Instant(number * SAME_MS * 2));
+        }
+        assert_eq!(log.latest(usize::MAX).len(), ENTRIES_MAX);
+        assert_eq!(log.latest(1)[0].denial.object.len(), TEXT_BYTES_MAX);
+    }
+}

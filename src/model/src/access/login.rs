@@ -1,0 +1,180 @@
+//! As which user a connection acts.
+
+use bytes::Bytes;
+
+use super::{User, UserName, Users};
+use crate::Revision;
+
+/// As which user a connection acts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Login {
+    /// The default one, until the node knows the users of its cluster.
+    #[default]
+    Unsettled,
+    /// None: the default user needs a password.
+    Required,
+    User(Identity),
+    Deleted,
+}
+
+/// A user that a connection acts as. A password that is changed later does not end that.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub name: UserName,
+    /// The revision that made the user: another user of that name is not this one.
+    pub created: Revision,
+    /// How the connection came to be this user.
+    pub proof: Proof,
+}
+
+/// How a connection came to be its user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proof {
+    /// Its client knew a password.
+    Password,
+    /// None was needed.
+    Nothing,
+}
+
+impl Login {
+    /// The login of a connection that sends its first request, or the first one after RESET.
+    pub fn first(users: &Users) -> Self {
+        let user = users.default_user();
+        if user.is_open() {
+            Self::User(Identity::new(UserName::default(), user))
+        } else {
+            Self::Required
+        }
+    }
+
+    /// The same login after users have changed.
+    pub fn after(self, users: &Users) -> Self {
+        match self {
+            Self::Unsettled | Self::Required => Self::first(users),
+            Self::User(identity) if identity.user(users).is_none() => Self::Deleted,
+            same => same,
+        }
+    }
+
+    pub fn user_name(&self) -> &str {
+        match self {
+            Self::User(identity) => identity.name.as_str(),
+            Self::Unsettled | Self::Required | Self::Deleted => UserName::DEFAULT,
+        }
+    }
+
+    pub fn is_proved(&self) -> bool {
+        matches!(self, Self::User(identity) if identity.proof == Proof::Password)
+    }
+
+    /// Whether a connection with these subscriptions stays open when the users of its cluster are these. Subscriptions
+    /// were allowed when they were made: one that is not allowed now was taken away.
+    pub fn may_stay<'a>(
+        &self,
+        users: &Users,
+        mut channels: impl Iterator<Item = &'a Bytes>,
+        mut patterns: impl Iterator<Item = &'a Bytes>,
+    ) -> bool {
+        let user = match self {
+            Self::User(identity) => identity.user(users),
+            Self::Deleted => None,
+            Self::Unsettled | Self::Required if users.default_user().is_open() => Some(users.default_user().as_ref()),
+            // It may have subscribed before the node knew that a password is needed.
+            Self::Unsettled | Self::Required => return channels.next().is_none() && patterns.next().is_none(),
+        };
+        user.is_some_and(|user| {
+            channels.all(|channel| user.may_hear(channel)) && patterns.all(|pattern| user.may_hear_pattern(pattern))
+        })
+    }
+}
+
+impl Identity {
+    /// The identity of a client that has just logged in as this user.
+    pub fn new(name: UserName, user: &User) -> Self {
+        Self {
+            name,
+            created: user.created,
+            proof: if user.nopass { Proof::Nothing } else { Proof::Password },
+        }
+    }
+
+    /// The user, unless it was deleted.
+    pub fn user<'a>(&self, users: &'a Users) -> Option<&'a User> {
+        let user = users.get(self.name.as_str())?;
+        (user.created == self.created).then_some(user.as_ref())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::access::{AnyVersion, Rule};
+
+    fn users(lines: &[(&str, &str, Revision)]) -> Users {
+        let mut users = Users::default();
+        for (name, line, created) in lines {
+            let name = UserName::new(name).unwrap();
+            let rules: Vec<Rule> = line
+                .split(' ')
+                .map(|rule| Rule::new(rule.as_bytes()).unwrap())
+                .collect();
+            let mut user = users.after(&name, &rules, &AnyVersion).unwrap();
+            user.created = *created;
+            users.put(name, user);
+        }
+        users
+    }
+
+    fn stays(login: &Login, users: &Users, channels: &[&str]) -> bool {
+        let channels: Vec<Bytes> = channels
+            .iter()
+            .map(|channel| Bytes::from((*channel).to_owned()))
+            .collect();
+        login.may_stay(users, channels.iter(), [].iter())
+    }
+
+    #[test]
+    fn a_new_password_ends_no_login_and_a_deleted_user_does() {
+        let open = Users::default();
+        let login = Login::first(&open);
+        let closed = users(&[("default", "resetpass >x", 0)]);
+        assert_eq!(login.clone().after(&closed), login);
+        assert_eq!(Login::first(&closed), Login::Required);
+        assert_eq!(Login::Required.after(&open), login);
+        let joe = users(&[("joe", "on >x", 7)]);
+        let login = Login::User(Identity::new(UserName::new("joe").unwrap(), joe.get("joe").unwrap()));
+        assert!(login.is_proved());
+        assert_eq!(login.clone().after(&joe), login);
+        assert_eq!(login.clone().after(&open), Login::Deleted);
+        assert_eq!(
+            login.after(&users(&[("joe", "on >x", 9)])),
+            Login::Deleted,
+            "another joe"
+        );
+    }
+
+    #[test]
+    fn a_connection_ends_when_a_channel_is_taken_away() {
+        let before = users(&[("joe", "on >x &a*", 7)]);
+        let login = Login::User(Identity::new(UserName::new("joe").unwrap(), before.get("joe").unwrap()));
+        assert!(stays(&login, &before, &["ab"]));
+        assert!(
+            stays(&login, &users(&[("joe", "off &ab", 7)]), &["ab"]),
+            "switched off, and still there"
+        );
+        assert!(!stays(&login, &users(&[("joe", "on &b", 7)]), &["ab"]));
+        assert!(stays(&login, &users(&[("joe", "on &b", 7)]), &[]));
+        assert!(!stays(&login, &Users::default(), &[]));
+    }
+
+    #[test]
+    fn a_subscription_from_before_the_users_were_known_needs_an_open_default_user() {
+        let closed = users(&[("default", "resetpass >x", 0)]);
+        assert!(stays(&Login::Unsettled, &Users::default(), &["a"]));
+        assert!(!stays(&Login::Unsettled, &closed, &["a"]));
+        assert!(stays(&Login::Unsettled, &closed, &[]), "it has to log in");
+        assert!(!stays(&Login::Required, &closed, &["a"]));
+        assert!(stays(&Login::Required, &closed, &[]));
+    }
+}

@@ -1,0 +1,177 @@
+//! One user: its passwords and permissions.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::rule::{RuleFault, Vocabulary};
+use super::{PasswordHash, Reason, Rule, Selector, Subject};
+use crate::Revision;
+
+/// A user. `default()` is what ACL SETUSER makes of a new name: switched off, without any permission.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct User {
+    /// Clients can log in.
+    pub enabled: bool,
+    /// Any password is right.
+    pub nopass: bool,
+    /// A setting of Redis, without any meaning here.
+    #[serde(skip_serializing_if = "Payload::is_unset")]
+    pub payload: Payload,
+    /// In the order in which they were added.
+    pub passwords: Vec<PasswordHash>,
+    pub root: Selector,
+    /// Further sets of permissions; each allows requests by itself.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub selectors: Vec<Selector>,
+    /// The revision that made the user. One that is deleted and made again is another user.
+    pub created: Revision,
+}
+
+/// `sanitize-payload` and `skip-sanitize-payload`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Payload {
+    #[default]
+    Unset,
+    /// `skip-sanitize-payload`
+    Skip,
+    /// `sanitize-payload`
+    Sanitize,
+}
+
+impl Payload {
+    fn is_unset(&self) -> bool {
+        *self == Self::Unset
+    }
+}
+
+impl User {
+    /// The default user as long as it was never changed: every connection may do everything.
+    pub fn unlimited() -> Self {
+        Self {
+            enabled: true,
+            nopass: true,
+            root: Selector::unlimited(),
+            ..Self::default()
+        }
+    }
+
+    /// Connections can act as this user without having logged in, if it is the default one.
+    pub fn is_open(&self) -> bool {
+        self.enabled && self.nopass
+    }
+
+    /// Whether a client with this password may log in. The time that this takes says nothing about the password.
+    pub fn accepts(&self, password: &[u8]) -> bool {
+        let known = PasswordHash::of(password).is_among(&self.passwords);
+        self.enabled & (self.nopass | known)
+    }
+
+    pub fn apply(&mut self, rule: &Rule, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
+        let rule = rule.as_str();
+        match rule.to_ascii_lowercase().as_str() {
+            "" => {}
+            "on" => self.enabled = true,
+            "off" => self.enabled = false,
+            "skip-sanitize-payload" => self.payload = Payload::Skip,
+            "sanitize-payload" => self.payload = Payload::Sanitize,
+            "nopass" => (self.nopass, self.passwords) = (true, Vec::new()),
+            "resetpass" => (self.nopass, self.passwords) = (false, Vec::new()),
+            "clearselectors" => self.selectors.clear(),
+            "reset" => {
+                *self = Self {
+                    payload: Payload::Sanitize,
+                    created: self.created,
+                    ..Self::default()
+                };
+            }
+            _ => return self.apply_other(rule, vocabulary),
+        }
+        Ok(())
+    }
+
+    fn apply_other(&mut self, rule: &str, vocabulary: &dyn Vocabulary) -> Result<(), RuleFault> {
+        let hash = |digits| PasswordHash::parse(digits).ok_or(RuleFault::NotAHash);
+        let inside = rule.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
+        if let Some(digits) = rule.strip_prefix('#') {
+            let hash = hash(digits)?;
+            if !self.passwords.contains(&hash) {
+                self.passwords.push(hash);
+            }
+            self.nopass = false;
+        } else if let Some(digits) = rule.strip_prefix('!') {
+            let hash = hash(digits)?;
+            let before = self.passwords.len();
+            self.passwords.retain(|known| *known != hash);
+            if self.passwords.len() == before {
+                return Err(RuleFault::NoSuchPassword);
+            }
+        } else if let Some(inside) = inside {
+            self.selectors.push(Selector::parse(inside, vocabulary)?);
+        } else {
+            self.root.apply(rule, vocabulary)?;
+        }
+        Ok(())
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Selector> {
+        std::iter::once(&self.root).chain(&self.selectors)
+    }
+
+    /// Whether one set of permissions allows the whole request; else the most telling reason against it, and which channel or
+    /// pattern that is about.
+    pub fn check(&self, subject: &Subject<'_>) -> Result<(), (Reason, usize)> {
+        let mut denied = (Reason::Command, 0);
+        for selector in self.all() {
+            match selector.check(subject) {
+                Ok(()) => return Ok(()),
+                Err(reason) => denied = denied.max(reason),
+            }
+        }
+        Err(denied)
+    }
+
+    /// Whether a connection of this user may keep a subscription to a channel.
+    pub fn may_hear(&self, channel: &[u8]) -> bool {
+        self.all().any(|selector| selector.allows_channel(channel))
+    }
+
+    /// Whether a connection of this user may keep a subscription to a pattern of channels.
+    pub fn may_hear_pattern(&self, pattern: &[u8]) -> bool {
+        self.all().any(|selector| selector.allows_pattern(pattern))
+    }
+
+    /// Words about the user, as GETUSER shows them.
+    pub fn flags(&self) -> Vec<&'static str> {
+        let mut flags = vec![if self.enabled { "on" } else { "off" }];
+        flags.extend(self.nopass.then_some("nopass"));
+        flags.extend(match self.payload {
+            Payload::Unset => None,
+            Payload::Skip => Some("skip-sanitize-payload"),
+            Payload::Sanitize => Some("sanitize-payload"),
+        });
+        flags
+    }
+
+    /// Bytes that it takes, about.
+    pub(super) fn size(&self) -> usize {
+        let passwords = self.passwords.iter().map(|hash| hash.as_str().len());
+        passwords.chain(self.all().map(Selector::size)).sum()
+    }
+}
+
+/// The rules that make this user from nothing, as a configuration file and ACL LIST have them.
+impl fmt::Display for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.flags().join(" "))?;
+        for hash in &self.passwords {
+            write!(f, " #{}", hash.as_str())?;
+        }
+        write!(f, " {}", self.root)?;
+        self.selectors
+            .iter()
+            .try_for_each(|selector| write!(f, " ({selector})"))
+    }
+}

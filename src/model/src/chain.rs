@@ -1,0 +1,147 @@
+//! Replicas that copy another replica: the bridge of their region.
+
+use crate::{Address, Facts, Group, HostName, Role};
+
+impl Group {
+    /// The replica that a member is to copy instead of the primary: the bridge of its region. `region_of` is empty for an address
+    /// that is in none.
+    pub fn bridge_for<'a>(&self, address: Address, region_of: impl Fn(Address) -> &'a str) -> Option<Address> {
+        if self.bridges.is_empty() {
+            return None;
+        }
+        let region = region_of(address);
+        let is_trusted = |bridge: &Address| {
+            self.members
+                .get(bridge)
+                .is_some_and(|member| member.quarantine.is_none())
+        };
+        let is_its = |bridge: &&Address| **bridge != address && region_of(**bridge) == region && is_trusted(bridge);
+        let is_abroad = !region.is_empty() && region != region_of(self.primary);
+        self.bridges.iter().find(is_its).copied().filter(|_| is_abroad)
+    }
+
+    /// The member that a replica follows, if that is another replica.
+    pub fn followed_replica(&self, facts: &Facts) -> Option<Address> {
+        let named = || self.member_named(&HostName::new(&facts.primary_host).ok()?, facts.primary_port);
+        let followed = facts.primary.or_else(named).filter(|_| facts.role == Role::Replica)?;
+        (followed != self.primary && self.members.contains_key(&followed)).then_some(followed)
+    }
+
+    /// The bridge that a replica follows.
+    pub fn followed_bridge(&self, facts: &Facts) -> Option<Address> {
+        self.followed_replica(facts)
+            .filter(|followed| self.bridges.contains(followed))
+    }
+
+    /// Whether a replica is told to copy the keeper, linked or not.
+    pub fn follows_keeper(&self, facts: &Facts) -> bool {
+        facts.role == Role::Replica && self.keeper.is_some_and(|keeper| facts.is_set_to_follow(keeper))
+    }
+
+    /// The address that a replica is told to copy, if neither a member nor the present keeper has it. A keeper that has left may.
+    pub fn source_outside(&self, facts: &Facts) -> Option<Address> {
+        let is_present = |followed| self.has_address(followed) || self.keeper == Some(followed);
+        facts.primary.filter(|followed| !is_present(*followed))
+    }
+
+    /// Whether a replica gets what the primary writes, itself or through a bridge. `facts_of` has the last INFO of each member.
+    pub fn is_linked<'a>(&self, facts: &Facts, facts_of: impl Fn(Address) -> Option<&'a Facts>) -> bool {
+        let bridge = self.followed_bridge(facts).and_then(facts_of);
+        facts.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_cut_off())
+    }
+
+    /// How many bytes a replica lacks, by what the primary knows of it, or of its bridge: numbers from one reply belong together.
+    pub fn behind<'a>(&self, address: Address, facts_of: impl Fn(Address) -> Option<&'a Facts>) -> Option<u64> {
+        let primary = facts_of(self.primary)?;
+        let to = |source: &Facts, replica| {
+            let has = self.acknowledged(source, replica)?;
+            Some(source.primary_offset.saturating_sub(has))
+        };
+        to(primary, address).or_else(|| {
+            let mut bridges = self.bridges.iter();
+            bridges.find_map(|bridge| Some(to(primary, *bridge)? + to(facts_of(*bridge)?, address)?))
+        })
+    }
+}
+
+impl Facts {
+    /// Whether it receives a full copy, or loads one.
+    pub fn is_copying(&self) -> bool {
+        self.sync_in_progress || self.loading
+    }
+
+    /// Whether this is a replica that has a whole copy, and gets what is written.
+    pub fn is_receiving(&self) -> bool {
+        self.role == Role::Replica && self.primary_link_up && !self.is_copying()
+    }
+
+    /// Whether its setting `replicaof` has this address, linked or not.
+    pub fn is_set_to_follow(&self, address: Address) -> bool {
+        self.primary_host.parse() == Ok(address.ip) && self.primary_port == address.port
+    }
+
+    /// Whether this is a replica that gets nothing.
+    pub fn is_cut_off(&self) -> bool {
+        self.role == Role::Replica && !self.primary_link_up
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+    use crate::ReplicaLine;
+    use crate::testing::{ADDRESSES, facts, group, member};
+
+    const PRIMARY: Address = ADDRESSES[0];
+    const BRIDGE: Address = ADDRESSES[1];
+    const OTHER: Address = ADDRESSES[2];
+
+    fn with_bridge() -> Group {
+        let mut group = group();
+        let abroad = [(BRIDGE, member("b")), (OTHER, member("c"))];
+        group.members.extend(abroad);
+        group.bridges = BTreeSet::from([BRIDGE]);
+        group
+    }
+
+    #[test]
+    fn replicas_copy_the_bridge_of_their_region() {
+        let group = with_bridge();
+        let region_of = |address| if address == PRIMARY { "bj" } else { "nj" };
+        assert_eq!(group.bridge_for(OTHER, region_of), Some(BRIDGE));
+        assert_eq!(group.bridge_for(BRIDGE, region_of), None, "it copies the primary");
+        assert_eq!(group.bridge_for(OTHER, |_| "bj"), None, "the primary is there as well");
+        assert_eq!(group.bridge_for(OTHER, |_| ""), None);
+        let mut strange = group.clone();
+        strange.members.get_mut(&BRIDGE).unwrap().quarantine = Some("has other data".into());
+        assert_eq!(strange.bridge_for(OTHER, region_of), None);
+    }
+
+    #[test]
+    fn a_replica_behind_a_bridge_lacks_what_either_lacks() {
+        let group = with_bridge();
+        let line = |address, offset| vec![ReplicaLine { address, offset }];
+        let mut of_primary = facts("a", Role::Primary);
+        (of_primary.primary_offset, of_primary.replicas) = (1_000, line(BRIDGE, 900));
+        let mut of_bridge = facts("b", Role::Replica);
+        (of_bridge.primary_offset, of_bridge.replicas) = (950, line(OTHER, 930));
+        let facts_of = |address| {
+            [(PRIMARY, &of_primary), (BRIDGE, &of_bridge)]
+                .into_iter()
+                .find(|(at, _)| *at == address)
+        };
+        let facts_of = |address| facts_of(address).map(|(_, facts)| facts);
+        assert_eq!(group.behind(BRIDGE, facts_of), Some(100));
+        assert_eq!(group.behind(OTHER, facts_of), Some(120));
+
+        let mut behind_it = facts("c", Role::Replica);
+        behind_it.primary = Some(BRIDGE);
+        assert!(group.is_linked(&behind_it, facts_of));
+        let mut cut_off = of_bridge.clone();
+        cut_off.primary_link_up = false;
+        assert!(!group.is_linked(&behind_it, |_| Some(&cut_off)));
+    }
+}

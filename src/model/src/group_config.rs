@@ -1,0 +1,191 @@
+//! The settings of a group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Automatic, FailoverRegion, Identity, Mode, Password, ReplicasListed, Timestamp, is_default};
+
+/// The settings of a group. The defaults are Sentinel's where Sentinel has the setting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupConfig {
+    /// Down votes that an automatic failover needs.
+    pub quorum: u32,
+    /// Silence after which an instance is Down, in milliseconds, as it was set. [`GroupConfig::silence_ms`] is the
+    /// value in effect.
+    pub down_after_ms: u64,
+    /// Upper bound, in milliseconds, of each waiting stage of a failover.
+    pub failover_timeout_ms: u64,
+    /// Replicas that are repointed at the same time after a switch.
+    pub parallel_syncs: u32,
+    /// Refused or reset connections for this long count as Down; 0 turns it off.
+    pub refused_after_ms: u64,
+    /// A primary whose process was restarted and that keeps answering LOADING for this long counts as Down;
+    /// 0 turns it off.
+    pub reboot_down_after_ms: u64,
+    /// Whether cfgserver acts, or only watches.
+    pub mode: Mode,
+    /// How to treat an unknown run id.
+    pub identity: Identity,
+    /// User name towards the instances; empty for the default user.
+    pub auth_user: String,
+    /// Password towards the instances; empty for none.
+    pub auth_pass: Password,
+    /// Renamed commands of the instances, by their usual names in lower case.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed: BTreeMap<String, String>,
+    /// Program that is run for events; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub notification_script: String,
+    /// Program that is run after a switch; empty for none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub client_reconfig_script: String,
+    /// Whether failovers and repairs are automatic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub automatic: Automatic,
+    /// Whether the nodes speak TLS with the instances.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
+    /// Name that the certificates of the instances must have; empty for any.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub tls_name: String,
+    /// Another password that the instances may have, while theirs is exchanged; empty for none.
+    #[serde(skip_serializing_if = "Password::is_none")]
+    pub other_auth_pass: Password,
+    /// Whether an automatic failover may leave the region of the primary.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failover_region: FailoverRegion,
+    /// Which replicas clients of Sentinel are shown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub replicas_listed: ReplicasListed,
+    /// How long a failover waits for an instance that may have more data than any candidate; `None`: until an operator decides.
+    #[serde(skip_serializing_if = "is_default_wait")]
+    pub accept_loss_after_ms: Option<u64>,
+}
+
+fn is_default_wait(ms: &Option<u64>) -> bool {
+    *ms == Some(GroupConfig::ACCEPT_LOSS_AFTER_MS)
+}
+
+impl GroupConfig {
+    /// The default of `accept-loss-after-milliseconds`: about the time that a host needs to reboot.
+    pub const ACCEPT_LOSS_AFTER_MS: u64 = 120_000;
+    /// The smallest `down-after-milliseconds` that is accepted. A smaller number was probably meant as seconds.
+    pub const DOWN_AFTER_MS_MIN: u64 = 10;
+    /// The shortest silence that counts as a failure: a busy machine may answer only every few tens of milliseconds.
+    pub const SILENCE_MS_MIN: u64 = 100;
+
+    /// Silence after which an instance is Down, in milliseconds: the setting, but at least
+    /// [`GroupConfig::SILENCE_MS_MIN`].
+    pub fn silence_ms(&self) -> u64 {
+        self.down_after_ms.max(Self::SILENCE_MS_MIN)
+    }
+
+    /// Why the group is left to its operators at `wall`; `None` if it is not.
+    pub fn left_alone(&self, wall: Timestamp) -> Option<LeftAlone> {
+        match self.mode {
+            Mode::Observe => Some(LeftAlone::Observed),
+            Mode::Manage => self
+                .automatic
+                .is_off(wall)
+                .then_some(LeftAlone::FailoverOff(self.automatic)),
+        }
+    }
+
+    /// What a connection to an instance is made with: user, passwords, TLS and its name. With others it is made anew.
+    pub fn access(&self) -> (&str, [&Password; 2], bool, &str) {
+        let passwords = [&self.auth_pass, &self.other_auth_pass];
+        (&self.auth_user, passwords, self.tls, &self.tls_name)
+    }
+}
+
+/// Why a group is left to its operators.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeftAlone {
+    /// In mode `observe` its instances get no orders.
+    Observed,
+    /// Only operators open failovers, and nothing is repaired.
+    FailoverOff(Automatic),
+}
+
+impl Default for GroupConfig {
+    fn default() -> Self {
+        Self {
+            quorum: 1,
+            down_after_ms: 30_000,
+            failover_timeout_ms: 180_000,
+            parallel_syncs: 1,
+            refused_after_ms: 0,
+            reboot_down_after_ms: 0,
+            mode: Mode::Manage,
+            identity: Identity::Open,
+            auth_user: String::new(),
+            auth_pass: Password::default(),
+            renamed: BTreeMap::new(),
+            notification_script: String::new(),
+            client_reconfig_script: String::new(),
+            automatic: Automatic::On,
+            tls: false,
+            tls_name: String::new(),
+            other_auth_pass: Password::default(),
+            failover_region: FailoverRegion::Auto,
+            replicas_listed: ReplicasListed::All,
+            accept_loss_after_ms: Some(Self::ACCEPT_LOSS_AFTER_MS),
+        }
+    }
+}
+
+/// One setting to change, as `SENTINEL SET` names it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Setting {
+    /// `quorum`
+    Quorum(u32),
+    /// `down-after-milliseconds`
+    DownAfterMs(u64),
+    /// `failover-timeout`
+    FailoverTimeoutMs(u64),
+    /// `parallel-syncs`
+    ParallelSyncs(u32),
+    /// `refused-after-milliseconds` (own)
+    RefusedAfterMs(u64),
+    /// `master-reboot-down-after-period`
+    RebootDownAfterMs(u64),
+    /// `mode` (own)
+    Mode(Mode),
+    /// `identity` (own)
+    Identity(Identity),
+    /// `auth-user`
+    AuthUser(String),
+    /// `auth-pass`
+    AuthPass(Password),
+    /// `rename-command`: the same name twice removes the renaming.
+    RenameCommand {
+        /// The usual name of the command.
+        command: String,
+        /// Its name on the instances.
+        to: String,
+    },
+    /// `notification-script`
+    NotificationScript(String),
+    /// `client-reconfig-script`
+    ClientReconfigScript(String),
+    /// `failover` (own)
+    Automatic(Automatic),
+    /// `tls`
+    Tls(bool),
+    /// `tls-name`
+    TlsName(String),
+    /// `other-auth-pass` (own)
+    OtherAuthPass(Password),
+    /// `failover-region` (own)
+    FailoverRegion(FailoverRegion),
+    /// `replicas-listed` (own)
+    ReplicasListed(ReplicasListed),
+    /// `accept-loss-after-milliseconds` (own); `None` is `never`.
+    AcceptLossAfterMs(Option<u64>),
+    /// The setting of this name is inherited again.
+    Inherit(Arc<str>),
+}

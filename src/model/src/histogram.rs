@@ -1,0 +1,36 @@
+//! Durations, counted by how long they are.
+
+use crate::Age;
+
+/// Upper bounds of the buckets, in milliseconds. Longer durations are in the last bucket, which has none.
+const BOUNDS_MS: [Age; 16] = [
+    1, 2, 5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 30_000, 60_000, 300_000,
+];
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Histogram {
+    buckets: [u64; BOUNDS_MS.len() + 1],
+    sum_ms: Age,
+}
+
+impl Histogram {
+    pub fn observe(&mut self, ms: Age) {
+        self.buckets[BOUNDS_MS.partition_point(|bound| *bound < ms)] += 1;
+        self.sum_ms = self.sum_ms.saturating_add(ms);
+    }
+
+    /// The upper bound of each bucket, and how many durations were not longer; `None`: the number of all.
+    pub fn cumulative(&self) -> impl Iterator<Item = (Option<Age>, u64)> {
+        let bounds = BOUNDS_MS.iter().copied().map(Some).chain([None]);
+        let mut count = 0;
+        bounds.zip(self.buckets).map(move |(bound, more)| {
+            count += more;
+            (bound, count)
+        })
+    }
+
+    /// All durations together.
+    pub fn sum_ms(&self) -> Age {
+        self.sum_ms
+    }
+}

@@ -1,0 +1,143 @@
+//! How many keys an instance had at places of its replication stream. At one place a primary and its replicas have the same keys,
+//! whenever each of them was asked.
+
+use std::sync::Arc;
+
+use crate::{Age, Facts, Instant};
+
+/// Places that are kept, the last ones.
+const PLACES_MAX: usize = 8;
+const EVERY_MS: Age = 2_000;
+
+/// How many keys an instance had at one place of its stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyCount {
+    pub offset: u64,
+    pub keys: u64,
+    /// How many of them expire.
+    pub volatile_keys: u64,
+    /// How many keys the process had evicted by then.
+    pub evicted_keys: u64,
+}
+
+/// The key counts of the present stream of an instance, the oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyCounts {
+    replid: Option<Arc<str>>,
+    places: Vec<KeyCount>,
+    noted_at: Instant,
+}
+
+impl KeyCount {
+    /// What an INFO shows; `None` while the data is incomplete, or has no place in a stream.
+    pub fn of(facts: &Facts) -> Option<Self> {
+        (!facts.is_copying() && facts.offset() > Facts::NO_OFFSET).then(|| Self::shown(facts))
+    }
+
+    /// The numbers of an INFO, whether or not they can be compared.
+    pub fn shown(facts: &Facts) -> Self {
+        Self {
+            offset: facts.offset(),
+            keys: facts.keys,
+            volatile_keys: facts.volatile_keys,
+            evicted_keys: facts.evicted_keys,
+        }
+    }
+}
+
+impl KeyCounts {
+    /// Whether an INFO shows something to [note](Self::note).
+    pub fn lacks(&self, facts: &Facts, now: Instant) -> bool {
+        let replid = facts.lineage.as_ref().map(|lineage| &lineage.replid);
+        let Some(count) = KeyCount::of(facts).filter(|_| replid.is_some()) else {
+            return false;
+        };
+        let is_due = now.since(self.noted_at) >= EVERY_MS && self.places.last() != Some(&count);
+        is_due || replid != self.replid.as_ref()
+    }
+
+    /// Adds what an INFO shows, and returns the counts of another stream that it had before. A place that is known has its last
+    /// count: after the end of a stream nothing older is forgotten.
+    pub fn note(&mut self, facts: &Facts, now: Instant) -> Option<Self> {
+        let lineage = facts.lineage.as_ref()?;
+        let count = KeyCount::of(facts)?;
+        let mut former = None;
+        if self.replid.as_ref() != Some(&lineage.replid) {
+            let replid = Some(lineage.replid.clone());
+            let present = Self {
+                replid,
+                ..Self::default()
+            };
+            former = Some(std::mem::replace(self, present));
+        }
+        // A new copy may begin at an earlier place than the last one ended.
+        self.places.retain(|known| known.offset < count.offset);
+        if self.places.len() == PLACES_MAX {
+            self.places.remove(0);
+        }
+        self.places.push(count);
+        self.noted_at = now;
+        former
+    }
+
+    /// The counts, the oldest first.
+    pub fn all(&self) -> &[KeyCount] {
+        &self.places
+    }
+
+    /// The counts of a stream, the oldest first.
+    pub fn of_stream(&self, replid: &str) -> &[KeyCount] {
+        match self.replid.as_deref() == Some(replid) {
+            true => &self.places,
+            false => &[],
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::Role;
+    use crate::testing::facts;
+
+    #[test]
+    fn the_last_places_of_the_present_stream_are_kept() {
+        let mut counts = KeyCounts::default();
+        let mut replica = facts("b", Role::Replica);
+        for second in 1..=99 {
+            (replica.replica_offset, replica.keys) = (second * 100, second);
+            let now = Instant(second * 1_000);
+            if counts.lacks(&replica, now) {
+                counts.note(&replica, now);
+            }
+        }
+        let offsets = |counts: &KeyCounts, replid| {
+            let places = counts.of_stream(replid).iter();
+            places.map(|place| place.offset).collect::<Vec<_>>()
+        };
+        let kept = offsets(&counts, "data");
+        assert_eq!((kept.len(), kept.last()), (PLACES_MAX, Some(&9_900)));
+        let later = Instant(900_000);
+        assert!(!counts.lacks(&replica, later), "the stream has ended: nothing is new");
+        replica.keys = 1;
+        counts.note(&replica, later);
+        assert_eq!(offsets(&counts, "data"), kept, "the same place, with its last count");
+        assert_eq!(counts.of_stream("data").last().unwrap().keys, 1);
+        replica.loading = true;
+        replica.replica_offset += 1;
+        assert!(
+            !counts.lacks(&replica, Instant(999_000)),
+            "it has only a part of the keys"
+        );
+        (replica.loading, replica.replica_offset) = (false, 9_900);
+        replica.lineage.as_mut().unwrap().replid = "another".into();
+        assert!(
+            counts.lacks(&replica, later),
+            "a new stream that begins at the same place"
+        );
+        counts.note(&replica, later);
+        assert_eq!(offsets(&counts, "data").len(), 0);
+        assert_eq!(offsets(&counts, "another"), [9_900]);
+    }
+}

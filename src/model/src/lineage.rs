@@ -1,0 +1,100 @@
+//! Replication ids: they say which data set an instance has, and which ones a group had.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Facts, Group};
+
+/// The pair of replication ids of an instance. It identifies the data set.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Lineage {
+    /// `master_replid`.
+    pub replid: Arc<str>,
+    /// `master_replid2`; `None` when it is all zeros.
+    pub replid2: Option<Arc<str>>,
+}
+
+impl Lineage {
+    /// Whether the two pairs share an id.
+    pub fn related(&self, other: &Self) -> bool {
+        self.ids().any(|id| other.ids().any(|its| id == its))
+    }
+
+    /// The ids, the newest first.
+    pub fn ids(&self) -> impl Iterator<Item = &Arc<str>> {
+        [Some(&self.replid), self.replid2.as_ref()].into_iter().flatten()
+    }
+}
+
+impl Group {
+    /// So many former ids are kept. Each restart and each switch draws a new one.
+    const HISTORIES_MAX: usize = 16;
+
+    /// The recorded replication ids of the primary.
+    pub fn primary_lineage(&self) -> Option<&Lineage> {
+        self.primary_member()?.lineage.as_ref()
+    }
+
+    /// Whether the data of an instance descends from a timeline that the primary is on, or was.
+    pub fn has_history_of(&self, facts: &Facts) -> bool {
+        let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
+        let left = self
+            .switches
+            .iter()
+            .filter_map(|switch| Some(&switch.fork.as_ref()?.replid));
+        let mut known = present.chain(&self.histories).chain(left);
+        known.any(|id| facts.lineage.iter().flat_map(Lineage::ids).any(|its| its == id))
+    }
+
+    /// Keeps the former ids of `before`, and those that its primary had on record and has not now.
+    pub fn keep_histories(&mut self, before: &Self) {
+        if self.histories != before.histories {
+            // One entry of the log may put a group twice, each time from what it was before.
+            self.histories.retain(|id| !before.histories.contains(id));
+            self.histories.extend(before.histories.iter().cloned());
+        }
+        let ids = |group: &Self| {
+            let lineage = group.primary_lineage();
+            lineage.map_or_else(Vec::new, |lineage| lineage.ids().cloned().collect())
+        };
+        let now = ids(self);
+        for former in ids(before).into_iter().rev() {
+            if !now.contains(&former) && !self.histories.contains(&former) {
+                self.histories.push(former);
+            }
+        }
+        let excess = self.histories.len().saturating_sub(Self::HISTORIES_MAX);
+        self.histories.drain(..excess);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::testing::group;
+
+    #[test]
+    fn a_group_knows_the_last_histories_of_its_primary() {
+        let mut group = group();
+        for number in 0..20 {
+            let before = group.clone();
+            let primary = group.primary;
+            let lineage = Lineage {
+                replid: number.to_string().into(),
+                replid2: (number % 2 == 1).then(|| (number - 1).to_string().into()),
+            };
+            group.members.get_mut(&primary).unwrap().lineage = Some(lineage);
+            group.keep_histories(&before);
+        }
+        let known: Vec<&str> = group.histories.iter().map(|id| &**id).collect();
+        let expected: Vec<String> = (2..18).map(|number: u32| number.to_string()).collect();
+        assert_eq!(known, expected, "18 and 19 are those of now");
+        let mut put_again = group.clone();
+        put_again.histories.pop();
+        put_again.histories.insert(0, "1".into());
+        put_again.keep_histories(&group);
+        assert_eq!(put_again.histories, group.histories);
+    }
+}

@@ -1,0 +1,73 @@
+//! The switch for all planned work.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Age, Timestamp};
+
+/// Whether the cluster does planned work: drains of hosts, moves of groups, roll-outs of settings. Failovers and repairs do
+/// not depend on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PlannedWork {
+    /// No operator has ever switched it on.
+    #[default]
+    Off,
+    On,
+    Paused,
+    PausedUntil(Timestamp),
+}
+
+impl fmt::Display for PlannedWork {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Off => f.write_str("off"),
+            Self::On => f.write_str("on"),
+            Self::Paused => f.write_str("paused"),
+            Self::PausedUntil(end) => {
+                let (date, time) = end.date_and_time();
+                write!(f, "paused until {date} {time} UTC")
+            }
+        }
+    }
+}
+
+impl PlannedWork {
+    /// Whether planned work goes on at `now`, by the wall clock: operators set the end of a pause by it.
+    pub fn goes_on(self, now: Timestamp) -> bool {
+        self.at(now) == Self::On
+    }
+
+    /// What holds at `now`: `On` after the end of a pause has passed.
+    #[must_use]
+    pub fn at(self, now: Timestamp) -> Self {
+        match self {
+            Self::PausedUntil(end) if end <= now => Self::On,
+            other => other,
+        }
+    }
+
+    /// A pause that begins at `now`.
+    pub fn paused_for(ms: Option<Age>, now: Timestamp) -> Self {
+        match ms {
+            Some(ms) => Self::PausedUntil(Timestamp(now.0.saturating_add(ms))),
+            None => Self::Paused,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_by_itself_only_if_it_has_an_end() {
+        let now = Timestamp(1_000);
+        let pause = PlannedWork::paused_for(Some(500), now);
+        assert!(!pause.goes_on(Timestamp(1_499)) && pause.goes_on(Timestamp(1_500)));
+        assert!(!PlannedWork::paused_for(None, now).goes_on(Timestamp(u64::MAX)));
+        assert!(!PlannedWork::default().goes_on(Timestamp(u64::MAX)));
+        assert!(PlannedWork::On.goes_on(Timestamp(0)));
+    }
+}

@@ -1,0 +1,363 @@
+//! Which clients the proxies of a pool serve.
+//!
+//! Of the proxies only BDRP can refuse clients, so the limits are those of its list. What does not live here: the form of that
+//! list (`cfgserver_agent::output::clients`).
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::Ipv4Addr;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Network, NetworkError};
+
+/// The clients of a pool, and what they may do. Without any, its proxies serve everybody.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Clients(BTreeMap<ClientRange, Rights>);
+
+/// IPv4 addresses that begin with the same bits: `10.1.0.0/24`, or a single one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ClientRange {
+    first: Ipv4Addr,
+    /// How many bits all of them share. Of two ranges with the same first address, the larger one comes first.
+    prefix: u32,
+}
+
+named_enum! {
+    /// What a client may do.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum Rights {
+        #[serde(rename = "r")]
+        Read = "r",
+        #[serde(rename = "w")]
+        Write = "w",
+        #[serde(rename = "rw")]
+        Both = "rw",
+    }
+
+    /// The same in the files of people, and of BDRP.
+    pub fn word;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClientRangeError {
+    #[error("'{0}' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"")]
+    Form(String),
+    #[error("'{0}' is IPv6, and BDRP only knows clients by IPv4 addresses")]
+    Ipv6(String),
+    /// The address has bits behind the prefix.
+    #[error(transparent)]
+    NotFirst(NetworkError),
+}
+
+/// Clients that BDRP could not tell from others.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClientsFault {
+    #[error("{inner} is a part of {outer}, which has other rights: an address has one of r, w and rw")]
+    Overlap { outer: ClientRange, inner: ClientRange },
+    #[error(
+        "with {largest} these are {total} addresses, and BDRP takes {}: the largest range that fits is a /{}, with {}",
+        Clients::ADDRESSES_MAX, ClientRange::LARGEST.prefix, ClientRange::LARGEST.size()
+    )]
+    TooMany { total: u64, largest: ClientRange },
+    #[error("{} are too far apart: BDRP finds all clients only if they are within half of the address space", listed(.0))]
+    FarApart(Vec<ClientRange>),
+}
+
+impl ClientsFault {
+    /// The range that is wrong.
+    pub fn range(&self) -> Option<ClientRange> {
+        match self {
+            Self::Overlap { inner, .. } => Some(*inner),
+            Self::TooMany { largest, .. } => Some(*largest),
+            Self::FarApart(ranges) => ranges.last().copied(),
+        }
+    }
+}
+
+fn listed(ranges: &[ClientRange]) -> String {
+    let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+    match ranges.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        _ => ranges.concat(),
+    }
+}
+
+impl Rights {
+    /// The rights of this word. BDRP takes both letters in any order.
+    pub fn named(word: &str) -> Option<Self> {
+        let word = if word == "wr" { "rw" } else { word };
+        Self::ALL.into_iter().find(|rights| rights.word() == word)
+    }
+}
+
+impl ClientRange {
+    /// The largest range that a list has room for.
+    const LARGEST: Self = Self {
+        first: Ipv4Addr::UNSPECIFIED,
+        prefix: 32 - Clients::ADDRESSES_MAX.ilog2(),
+    };
+
+    fn last(self) -> Ipv4Addr {
+        let behind = u32::MAX.checked_shr(self.prefix).unwrap_or(0);
+        Ipv4Addr::from_bits(self.first.to_bits() | behind)
+    }
+
+    /// How many addresses it has.
+    fn size(self) -> u64 {
+        1 << (32 - self.prefix)
+    }
+}
+
+impl FromStr for ClientRange {
+    type Err = ClientRangeError;
+
+    fn from_str(text: &str) -> Result<Self, ClientRangeError> {
+        let network: Network = text.parse().map_err(|error| match error {
+            NetworkError::Form(text) => ClientRangeError::Form(text),
+            NetworkError::NotFirst { .. } => ClientRangeError::NotFirst(error),
+        })?;
+        let (first, prefix) = network.ipv4().ok_or_else(|| ClientRangeError::Ipv6(text.to_owned()))?;
+        Ok(Self { first, prefix })
+    }
+}
+
+impl TryFrom<String> for ClientRange {
+    type Error = ClientRangeError;
+
+    fn try_from(text: String) -> Result<Self, ClientRangeError> {
+        text.parse()
+    }
+}
+
+impl From<ClientRange> for String {
+    fn from(range: ClientRange) -> Self {
+        range.to_string()
+    }
+}
+
+impl fmt::Display for ClientRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.prefix {
+            32 => write!(f, "{}", self.first),
+            prefix => write!(f, "{}/{prefix}", self.first),
+        }
+    }
+}
+
+impl Clients {
+    /// So many addresses BDRP reads; it ignores the rest (`WHITELIST_MAX_NUMS`).
+    const ADDRESSES_MAX: u64 = 10_000;
+
+    /// Adds a range; returns whether it is new.
+    pub fn put(&mut self, range: ClientRange, rights: Rights) -> bool {
+        self.0.insert(range, rights).is_none()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The ranges in the order of their addresses.
+    pub fn iter(&self) -> impl Iterator<Item = (ClientRange, Rights)> {
+        self.0.iter().map(|(range, rights)| (*range, *rights))
+    }
+
+    pub fn get(&self, range: ClientRange) -> Option<Rights> {
+        self.0.get(&range).copied()
+    }
+
+    /// Each address once. Only for clients that are [checked](Self::check): there are billions of addresses.
+    pub fn addresses(&self) -> BTreeMap<Ipv4Addr, Rights> {
+        let all = self.iter().flat_map(|(range, rights)| {
+            let addresses = range.first.to_bits()..=range.last().to_bits();
+            addresses.map(move |address| (Ipv4Addr::from_bits(address), rights))
+        });
+        all.collect()
+    }
+
+    /// Finds what BDRP could not list.
+    pub fn check(&self) -> Result<(), ClientsFault> {
+        // Of two ranges that overlap, one has the other one, and comes first.
+        let mut apart: Vec<(ClientRange, Rights)> = Vec::new();
+        for (inner, rights) in self.iter() {
+            match apart.last() {
+                Some((outer, known)) if inner.first <= outer.last() => {
+                    if *known != rights {
+                        return Err(ClientsFault::Overlap { outer: *outer, inner });
+                    }
+                }
+                _ => apart.push((inner, rights)),
+            }
+        }
+        let ranges: Vec<ClientRange> = apart.into_iter().map(|(range, _)| range).collect();
+        let total = ranges.iter().map(|range| range.size()).sum();
+        let largest = ranges.iter().min_by_key(|range| range.prefix);
+        match largest {
+            Some(largest) if total > Self::ADDRESSES_MAX => Err(ClientsFault::TooMany {
+                total,
+                largest: *largest,
+            }),
+            _ => check_distances(&ranges),
+        }
+    }
+}
+
+/// BDRP sorts its list by the difference of two addresses, as a signed number of 32 bits, and searches it by halves. So more than
+/// half of all addresses must be free between two clients, or before the first and behind the last one: otherwise the order goes
+/// round in a circle, and clients are refused that are in the list. `ranges`: in their order, none within another one.
+fn check_distances(ranges: &[ClientRange]) -> Result<(), ClientsFault> {
+    const HALF: u32 = 1 << 31;
+    let (Some(first), Some(last)) = (ranges.first(), ranges.last()) else {
+        return Ok(());
+    };
+    let distance = |from: Ipv4Addr, to: Ipv4Addr| to.to_bits().wrapping_sub(from.to_bits());
+    let mut gaps = ranges.windows(2).map(|pair| distance(pair[0].last(), pair[1].first));
+    if distance(first.first, last.last()) < HALF || gaps.any(|gap| gap > HALF) {
+        return Ok(());
+    }
+    // The first one, and those before and behind the half that begins there.
+    let far = ranges.partition_point(|range| distance(first.first, range.last()) < HALF);
+    let mut apart: Vec<ClientRange> = [0, far.saturating_sub(1), far]
+        .iter()
+        .filter_map(|at| ranges.get(*at).copied())
+        .collect();
+    apart.dedup();
+    Err(ClientsFault::FarApart(apart))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn clients(entries: &[(&str, &str)]) -> Clients {
+        let mut clients = Clients::default();
+        for (range, rights) in entries {
+            assert!(
+                clients.put(range.parse().unwrap(), Rights::named(rights).unwrap()),
+                "{range}"
+            );
+        }
+        clients
+    }
+
+    #[track_caller]
+    fn refused(entries: &[(&str, &str)], fault: &str) {
+        assert_eq!(clients(entries).check().unwrap_err().to_string(), fault);
+    }
+
+    #[test]
+    fn a_range_is_an_address_or_a_network() {
+        let shown = |text: &str| text.parse::<ClientRange>().map(|range| range.to_string());
+        for (text, range) in [
+            ("10.1.0.0/24", "10.1.0.0/24"),
+            ("10.1.0.7", "10.1.0.7"),
+            ("10.1.0.7/32", "10.1.0.7"),
+            ("::ffff:10.1.0.7", "10.1.0.7"),
+        ] {
+            assert_eq!(shown(text).unwrap(), range);
+        }
+        for (text, fault) in [
+            (
+                "app-1",
+                "'app-1' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"",
+            ),
+            (
+                "10.1.0.1-9",
+                "'10.1.0.1-9' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"",
+            ),
+            (
+                "10.1.0.0/33",
+                "'10.1.0.0/33' is neither an address nor a range: write \"10.1.0.7\" or \"10.1.0.0/24\"",
+            ),
+            (
+                "10.1.0.7/24",
+                "'10.1.0.7/24' is not the first address of its network, 10.1.0.0/24",
+            ),
+            (
+                "fd00::/8",
+                "'fd00::/8' is IPv6, and BDRP only knows clients by IPv4 addresses",
+            ),
+        ] {
+            assert_eq!(shown(text).unwrap_err().to_string(), fault);
+        }
+    }
+
+    #[test]
+    fn each_address_has_one_right() {
+        let twice = clients(&[
+            ("10.1.0.0/30", "rw"),
+            ("10.1.0.2", "rw"),
+            ("10.1.0.4/31", "r"),
+            ("10.1.0.9", "w"),
+        ]);
+        assert_eq!(twice.check(), Ok(()));
+        let addresses = twice.addresses().into_iter();
+        let words: Vec<String> = addresses
+            .map(|(address, rights)| format!("{address} {}", rights.word()))
+            .collect();
+        let expected = [
+            "10.1.0.0 rw",
+            "10.1.0.1 rw",
+            "10.1.0.2 rw",
+            "10.1.0.3 rw",
+            "10.1.0.4 r",
+            "10.1.0.5 r",
+            "10.1.0.9 w",
+        ];
+        assert_eq!(words, expected);
+        refused(
+            &[("10.1.0.0/24", "rw"), ("10.1.0.0/25", "rw"), ("10.1.0.255", "r")],
+            "10.1.0.255 is a part of 10.1.0.0/24, which has other rights: an address has one of r, w and rw",
+        );
+    }
+
+    #[test]
+    fn a_list_has_ten_thousand_addresses_at_most() {
+        let most = [
+            ("10.0.0.0/19", "r"),
+            ("10.1.0.0/22", "r"),
+            ("10.2.0.0/23", "r"),
+            ("10.3.0.0/24", "r"),
+            ("10.4.0.0/28", "r"),
+        ];
+        let most = clients(&most);
+        assert_eq!((most.check(), most.addresses().len()), (Ok(()), 10_000));
+        refused(
+            &[("10.0.0.0/8", "r"), ("10.0.0.1", "r")],
+            "with 10.0.0.0/8 these are 16777216 addresses, and BDRP takes 10000: the largest range that fits is a /19, with 8192",
+        );
+        refused(
+            &[("10.0.0.0/19", "r"), ("10.1.0.0/20", "rw")],
+            "with 10.0.0.0/19 these are 12288 addresses, and BDRP takes 10000: the largest range that fits is a /19, with 8192",
+        );
+        assert!(clients(&[("0.0.0.0/0", "r")]).check().is_err());
+    }
+
+    #[test]
+    fn clients_are_within_half_of_the_address_space() {
+        let check = |texts: &[&str]| clients(&texts.iter().map(|text| (*text, "r")).collect::<Vec<_>>()).check();
+        for near in [
+            &["10.0.0.0/24", "127.0.0.1"][..],
+            &["10.0.0.0/24", "172.16.0.0/24", "192.168.0.0/24"],
+            &["0.0.0.0", "127.255.255.255"],
+            &["0.0.0.1", "128.0.0.2"],
+            &["255.255.255.255"],
+        ] {
+            assert_eq!(check(near), Ok(()), "{near:?}");
+        }
+        for far in [
+            &["10.0.0.0/24", "127.0.0.1", "192.168.0.0/24"][..],
+            &["10.0.0.0/24", "100.64.0.0/24", "192.168.0.0/24"],
+            &["0.0.0.0", "128.0.0.0"],
+        ] {
+            let (last, others) = far.split_last().unwrap();
+            let fault = format!("{} and {last} are too far apart", others.join(", "));
+            assert!(check(far).unwrap_err().to_string().starts_with(&fault), "{far:?}");
+        }
+    }
+}

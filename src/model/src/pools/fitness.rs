@@ -1,0 +1,146 @@
+//! Whether a replica is fit to serve reads, by what one node sees of its group.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::pools::ReadRules;
+use crate::{Address, Facts, Group, Role, Sighting, Verdict};
+
+/// Whether a replica is fit to serve reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fitness {
+    /// In sync, and not further behind than its pool allows.
+    Fit,
+    /// It answers, but its data is old: so many bytes behind its primary; `None`: cut off from it.
+    Behind(Option<u64>),
+    /// Reads would fail, or find other data.
+    Useless(&'static str),
+    /// That cannot be told now, for example because the primary is down. Then nothing changes: without a primary no data
+    /// gets older.
+    Unknown,
+}
+
+impl fmt::Display for Fitness {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fit => f.write_str("in sync"),
+            Self::Behind(Some(bytes)) => write!(f, "{bytes} bytes behind its primary"),
+            Self::Behind(None) => f.write_str("cut off from its primary"),
+            Self::Useless(why) => f.write_str(why),
+            Self::Unknown => f.write_str("not known now"),
+        }
+    }
+}
+
+/// Whether a replica is fit for the reads of a pool with these rules. `sightings` are those of its group.
+pub fn fitness(group: &Group, address: Address, rules: &ReadRules, sightings: &BTreeMap<Address, Sighting>) -> Fitness {
+    let Some(member) = group.members.get(&address) else {
+        return Fitness::Useless("not in the group");
+    };
+    if member.quarantine.is_some() {
+        return Fitness::Useless("quarantined");
+    }
+    if !member.synced {
+        return Fitness::Useless("never in sync with the group");
+    }
+    let Some(seen) = sightings.get(&address) else {
+        return Fitness::Unknown;
+    };
+    match seen.verdict {
+        Verdict::Up => {}
+        Verdict::Unknown => return Fitness::Unknown,
+        Verdict::Down { .. } if seen.locked => return Fitness::Useless(Sighting::LOCKED),
+        Verdict::Down { .. } => return Fitness::Useless("down"),
+    }
+    let Some(facts) = &seen.facts else {
+        return Fitness::Unknown;
+    };
+    if facts.loading {
+        return Fitness::Useless("loading its data");
+    }
+    if facts.role == Role::Primary {
+        return Fitness::Useless("a master");
+    }
+    let primary = sightings.get(&group.primary).filter(|seen| seen.verdict == Verdict::Up);
+    let primary = primary.and_then(|seen| seen.facts.as_ref());
+    if primary.is_none_or(|facts| facts.role != Role::Primary) {
+        return Fitness::Unknown;
+    }
+    let facts_of = |address| sightings.get(&address)?.facts.as_deref();
+    if facts.sync_in_progress || !group.is_linked(facts, facts_of) {
+        return Fitness::Behind(None);
+    }
+    let behind = group.behind(address, facts_of);
+    match behind.or_else(|| behind_keeper(group, facts, seen, sightings.get(&group.primary)?)) {
+        None => Fitness::Unknown,
+        Some(behind) if behind > rules.max_replica_lag_bytes => Fitness::Behind(Some(behind)),
+        Some(_) => Fitness::Fit,
+    }
+}
+
+/// How many bytes a replica lacks that copies the keeper, which the primary does not list: its own offset beside what the primary had
+/// written by then.
+fn behind_keeper(group: &Group, facts: &Facts, seen: &Sighting, primary: &Sighting) -> Option<u64> {
+    let replid = &facts.lineage.as_ref().filter(|_| group.follows_keeper(facts))?.replid;
+    let written = primary.written.until(replid, seen.facts_at?)?;
+    Some(written.saturating_sub(facts.replica_offset))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::testing::{ADDRESSES, facts, group, member};
+    use crate::{Instant, Member, StreamHistory};
+
+    const KEEPER: Address = ADDRESSES[2];
+
+    #[test]
+    fn a_replica_behind_a_keeper_is_judged_by_its_own_offset() {
+        let mut group = group();
+        let copy = Member {
+            synced: true,
+            ..member("b")
+        };
+        group.members.insert(ADDRESSES[1], copy);
+        group.members.remove(&KEEPER);
+        group.keeper = Some(KEEPER);
+        let mut of_primary = facts("a", Role::Primary);
+        let mut written = StreamHistory::default();
+        for (at, offset) in [(10_000, 5_000), (20_000, 9_000)] {
+            of_primary.primary_offset = offset;
+            written.note(&of_primary, Instant(at));
+        }
+        let up = |facts: Facts, at: u64| Sighting {
+            verdict: Verdict::Up,
+            facts: Some(Arc::new(facts)),
+            facts_at: Some(Instant(at)),
+            ..Sighting::default()
+        };
+        let judged = |offset: u64| {
+            let mut of_replica = facts("b", Role::Replica);
+            of_replica.lineage.clone_from(&of_primary.lineage);
+            of_replica.replica_offset = offset;
+            (of_replica.primary_host, of_replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
+            of_replica.primary = Some(KEEPER);
+            let primary = Sighting {
+                written: Arc::new(written.clone()),
+                ..up(of_primary.clone(), 20_000)
+            };
+            let seen = BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], up(of_replica, 15_000))]);
+            let rules = ReadRules {
+                max_replica_lag_bytes: 100,
+                ..ReadRules::default()
+            };
+            fitness(&group, ADDRESSES[1], &rules, &seen)
+        };
+        assert_eq!(
+            judged(5_000),
+            Fitness::Fit,
+            "what was written since its INFO does not count"
+        );
+        assert_eq!(judged(4_000), Fitness::Behind(Some(1_000)));
+    }
+}

@@ -1,0 +1,75 @@
+//! Names of pools and of their servers.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{GroupName, NameError};
+
+/// The name of a pool. It has the rules of a group's name, because groups are named after pools.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PoolName(GroupName);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the name of a pool is 1 to 255 bytes of printable ASCII without space and comma")]
+pub struct PoolNameError;
+
+impl From<NameError> for PoolNameError {
+    fn from(_: NameError) -> Self {
+        Self
+    }
+}
+
+impl PoolName {
+    pub fn new(name: impl AsRef<[u8]>) -> Result<Self, PoolNameError> {
+        Ok(Self(GroupName::new(name)?))
+    }
+
+    pub fn as_str(&self) -> &str {
+        self.0.as_str()
+    }
+
+    /// The name of the group that is made for a server of this pool.
+    pub fn group_of(&self, server: &ServerName) -> Result<GroupName, NameError> {
+        GroupName::new(format!("{self}-{server}"))
+    }
+}
+
+impl Borrow<str> for PoolName {
+    fn borrow(&self) -> &str {
+        self.as_str()
+    }
+}
+
+impl fmt::Display for PoolName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The name of a server in the ring of its pool. It never changes when its address does.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String")]
+pub struct ServerName(Arc<str>);
+
+text_type!(ServerName, ServerNameError);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the name of a server is 1 to 260 bytes without white space")]
+pub struct ServerNameError;
+
+impl ServerName {
+    /// Longest accepted name, in bytes: with more, proxies would hash only its beginning. A host name and a port fit.
+    const BYTES_MAX: usize = 260;
+
+    pub fn new(name: &str) -> Result<Self, ServerNameError> {
+        let odd = |letter: char| letter.is_whitespace() || letter.is_control();
+        if name.is_empty() || name.len() > Self::BYTES_MAX || name.contains(odd) {
+            return Err(ServerNameError);
+        }
+        Ok(Self(name.into()))
+    }
+}

@@ -1,0 +1,162 @@
+//! The document that the proxies of a pool route by.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::pools::{Clients, PoolName, ServerName};
+use crate::ring::Rules;
+use crate::{Address, GroupName, Network, Revision, is_default};
+
+/// The document that the proxies of a pool route by. One version is one document, on every node and for ever, so it has
+/// only what changes with the version: no host names, and never a password. `reads` is the same under a version of its own.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topology {
+    /// The cluster: an agent that is pointed at another one can tell.
+    pub cluster: String,
+    pub pool: PoolName,
+    pub version: Revision,
+    /// The version at which a server got another address last; 0 if none has. A proxy that runs an earlier one must not
+    /// wait with its restart.
+    pub moved: Revision,
+    /// How a key becomes a server.
+    #[serde(flatten)]
+    pub rules: Rules,
+    /// The servers, in the order of the pool.
+    pub servers: Vec<TopologyServer>,
+    /// Which clients the proxies serve; empty: all.
+    #[serde(default, skip_serializing_if = "Clients::is_empty")]
+    pub clients: Clients,
+    /// Which replicas may serve reads, in pools with `read-replicas yes`, once that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reads: Option<TopologyReads>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopologyReads {
+    /// The version of this part.
+    pub version: Revision,
+    /// The replicas of each server. A server is missing until all of its replicas were seen.
+    pub replicas: BTreeMap<ServerName, BTreeSet<ReadReplica>>,
+    /// Where the regions are, so that an agent finds its own. The first network that has an address counts; none if the fleet
+    /// has no regions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionNetworks>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReadReplica {
+    #[serde(flatten)]
+    pub address: Address,
+    /// Its region; empty if that is unknown, or the fleet has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
+}
+
+/// The networks of a zone, with its region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionNetworks {
+    pub region: String,
+    pub networks: Vec<String>,
+}
+
+/// Which pool a proxy follows under the name of joined pools: the one of its own region.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sides {
+    /// By region.
+    pub pools: BTreeMap<String, PoolName>,
+    pub regions: Vec<RegionNetworks>,
+}
+
+impl RegionNetworks {
+    /// The region of an address; empty if it is in none.
+    pub fn region_of(all: &[Self], ip: IpAddr) -> &str {
+        let ip = ip.to_canonical();
+        let has = |network: &String| network.parse::<Network>().is_ok_and(|network| network.contains(ip));
+        let found = all.iter().find(|zone| zone.networks.iter().any(has));
+        found.map_or("", |zone| &zone.region)
+    }
+}
+
+impl TopologyReads {
+    pub fn region_of(&self, ip: IpAddr) -> &str {
+        RegionNetworks::region_of(&self.regions, ip)
+    }
+
+    /// The replicas of each server that a proxy in region `home` reads from: those there, and all if there is none, or the
+    /// region is unknown (empty).
+    pub fn near(&self, home: &str) -> BTreeMap<ServerName, BTreeSet<Address>> {
+        let is_near = |replica: &ReadReplica| !home.is_empty() && replica.region == home;
+        let near = |replicas: &BTreeSet<ReadReplica>| {
+            let has_near = replicas.iter().any(is_near);
+            let chosen = replicas.iter().filter(|replica| !has_near || is_near(replica));
+            chosen.map(|replica| replica.address).collect()
+        };
+        let servers = self.replicas.iter();
+        servers
+            .map(|(server, replicas)| (server.clone(), near(replicas)))
+            .collect()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopologyServer {
+    /// Its name in the ring.
+    pub name: ServerName,
+    /// Missing for a part: whoever does not know parts must refuse the document, and not send keys to the wrong server.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub weight: u32,
+    /// The server whose keys it shares.
+    #[serde(default, rename = "part-of", skip_serializing_if = "Option::is_none")]
+    pub part_of: Option<ServerName>,
+    pub group: GroupName,
+    /// IP address of the primary.
+    pub ip: IpAddr,
+    pub port: u16,
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    const READS: &str = r#"{"version":7,"replicas":{"s1":[{"ip":"10.1.0.2","port":1,"region":"bj"},{"ip":"10.9.0.2","port":1,"region":"nj"}],
+        "s2":[{"ip":"10.9.0.3","port":1,"region":"nj"}]},
+        "regions":[{"region":"bj","networks":["10.1.0.0/16","fd01::/16"]},{"region":"nj","networks":["10.9.0.0/16"]}]}"#;
+
+    fn near(reads: &TopologyReads, home: &str) -> Vec<String> {
+        let servers = reads.near(home);
+        servers
+            .values()
+            .flatten()
+            .map(|address| address.ip.to_string())
+            .collect()
+    }
+
+    #[test]
+    fn reads_stay_at_home_where_a_replica_is() {
+        let reads: TopologyReads = serde_json::from_str(READS).unwrap();
+        assert_eq!(near(&reads, "bj"), ["10.1.0.2", "10.9.0.3"]);
+        assert_eq!(near(&reads, "nj"), ["10.9.0.2", "10.9.0.3"]);
+        for elsewhere in ["sh", ""] {
+            assert_eq!(near(&reads, elsewhere), ["10.1.0.2", "10.9.0.2", "10.9.0.3"]);
+        }
+        for (ip, region) in [
+            ("10.1.7.7", "bj"),
+            ("::ffff:10.9.7.7", "nj"),
+            ("fd01::1", "bj"),
+            ("172.17.0.2", ""),
+        ] {
+            assert_eq!(reads.region_of(ip.parse().unwrap()), region, "{ip}");
+        }
+    }
+
+    #[test]
+    fn a_document_without_regions_has_the_bytes_that_it_had_before_there_were_any() {
+        let text = r#"{"version":7,"replicas":{"s1":[{"ip":"10.1.0.2","port":1}]}}"#;
+        let reads: TopologyReads = serde_json::from_str(text).unwrap();
+        assert_eq!(serde_json::to_string(&reads).unwrap(), text);
+        assert_eq!(near(&reads, "bj"), ["10.1.0.2"]);
+    }
+}

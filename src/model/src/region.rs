@@ -1,0 +1,37 @@
+//! Regions: data centres, each with zones of its own.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Timestamp;
+
+/// Whether an automatic failover may leave the region of the primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FailoverRegion {
+    /// Only if the group has no other instance there that may be promoted.
+    #[default]
+    Auto,
+    /// Never.
+    Same,
+    /// Always.
+    Any,
+}
+
+/// Which replicas `SENTINEL REPLICAS` lists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicasListed {
+    #[default]
+    All,
+    /// Those in the region of the client, while one there is in sync.
+    Near,
+}
+
+/// A region that operators have given up: the groups whose primaries are down there fail over to another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Takeover {
+    /// The region that takes over.
+    pub to: String,
+    /// From then on the groups that are still there stay.
+    pub until: Timestamp,
+}

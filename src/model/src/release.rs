@@ -1,0 +1,51 @@
+//! Versions of the program. Nodes exchange them, so that operators see how far an upgrade is.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A released version: major, minor and patch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Release(u16, u16, u16);
+
+impl Release {
+    pub const THIS: Self = Self(
+        number(env!("CARGO_PKG_VERSION_MAJOR")),
+        number(env!("CARGO_PKG_VERSION_MINOR")),
+        number(env!("CARGO_PKG_VERSION_PATCH")),
+    );
+    /// The first one, whose nodes do not report their version.
+    pub const FIRST: Self = Self(0, 1, 0);
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(major, minor, patch) = self;
+        write!(out, "{major}.{minor}.{patch}")
+    }
+}
+
+const fn number(text: &str) -> u16 {
+    match u16::from_str_radix(text, 10) {
+        Ok(number) => number,
+        Err(_) => panic!("versions in Cargo.toml have three numbers"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Operators read there from which versions they can upgrade, and until when they can go back.
+    #[test]
+    fn the_manual_describes_the_upgrade_to_this_version() {
+        let manual = include_str!("../../../docs/nodes.md");
+        let (_, releases) = manual.split_once("\n## Releases\n").unwrap_or_default();
+        let row = format!("| {} |", Release::THIS);
+        let first = releases
+            .lines()
+            .find(|line| line.starts_with("| ") && line.contains('.'));
+        assert!(first.is_some_and(|first| first.starts_with(&row)), "{first:?}");
+        assert_eq!(Release::THIS.to_string(), env!("CARGO_PKG_VERSION"));
+    }
+}

@@ -1,0 +1,225 @@
+//! The share of keys that another ring puts elsewhere.
+
+use std::fmt;
+
+use super::ketama::Point;
+use super::{Ring, Table};
+use crate::ring::{Distribution, KeyHash, SLOTS};
+
+/// Most hashes that are looked up one by one, if that gives the exact share.
+const LOOKUPS_MAX: u64 = 1 << 20;
+/// Evenly spread hashes that stand for all, if it does not.
+const SAMPLES: u64 = 1 << 16;
+/// Most hashes between two points of a ring that stand for the others there.
+const TURN_MAX: u64 = 1 << 10;
+/// Odd, and far from every simple fraction of 2^32: its multiples are spread evenly.
+const STEP: u32 = 0x9e37_79b9;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Share {
+    /// Millionths, rounded up: no moved key counts as none.
+    pub millionths: u64,
+}
+
+impl Share {
+    pub const ALL: Self = Self { millionths: 1_000_000 };
+
+    fn of(part: u64, whole: u64) -> Self {
+        let millionths = (u128::from(part) * 1_000_000).div_ceil(u128::from(whole.max(1)));
+        Self {
+            millionths: millionths as u64,
+        }
+    }
+
+    /// No key at all.
+    pub fn is_none(self) -> bool {
+        self.millionths == 0
+    }
+}
+
+/// In percent, with one digit behind the point below 10.
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.millionths {
+            0 => f.write_str("0 %"),
+            1..500 => f.write_str("less than 0.1 %"),
+            few @ 500..99_500 => {
+                let tenths = (few + 500) / 1_000;
+                write!(f, "{}.{} %", tenths / 10, tenths % 10)
+            }
+            many => write!(f, "{} %", (many + 5_000) / 10_000),
+        }
+    }
+}
+
+/// The share of keys whose server in `after` is another one than in `before`, by `same`, which gets the places of the two
+/// in their pools. Exact where both rings go by the same hash and repeat themselves soon enough; else by evenly spread
+/// hashes. Another hash tag moves further keys, those that have its characters.
+pub fn moved(before: &Ring, after: &Ring, same: impl Fn(usize, usize) -> bool) -> Share {
+    let differ = |one: u32, other: u32| match (before.server_at(one), after.server_at(other)) {
+        (Some(one), Some(other)) => !same(one, other),
+        // Keys that had no place have nothing to lose.
+        (one, _) => one.is_some(),
+    };
+    let count = |count: u64, hashes: &dyn Fn(u32) -> (u32, u32)| {
+        let moved = (0..count as u32)
+            .map(hashes)
+            .filter(|(one, other)| differ(*one, *other));
+        Share::of(moved.count() as u64, count)
+    };
+    if before.rules.hash != after.rules.hash {
+        return count(SAMPLES, &|turn| {
+            let hash = turn.wrapping_mul(STEP);
+            (hash, scattered(hash))
+        });
+    }
+    let hash = before.rules.hash;
+    if let Some(period) = period(before, after).map(|period| period.min(hash.values()))
+        && period <= LOOKUPS_MAX
+    {
+        return count(period, &|hash| (hash, hash));
+    }
+    match (&before.table, &after.table) {
+        (Table::Points(one), Table::Points(other)) => {
+            let parts = before.parts.values().chain(after.parts.values());
+            let turn = parts.fold(1, |turn, parts| common_multiple(turn, parts.len() as u64));
+            between_points(one, other, (hash, turn.min(TURN_MAX)), differ)
+        }
+        _ => count(SAMPLES, &|turn| {
+            let hash = (u64::from(turn.wrapping_mul(STEP)) % hash.values()) as u32;
+            (hash, hash)
+        }),
+    }
+}
+
+/// Another hash of the same key, as good as independent of the first one.
+fn scattered(hash: u32) -> u32 {
+    let hash = (hash ^ (hash >> 16)).wrapping_mul(0x85eb_ca6b);
+    let hash = (hash ^ (hash >> 13)).wrapping_mul(0xc2b2_ae35);
+    hash ^ (hash >> 16)
+}
+
+/// After how many hashes both rings begin again.
+fn period(before: &Ring, after: &Ring) -> Option<u64> {
+    let period = |ring: &Ring| match &ring.table {
+        Table::Weights(_) if ring.rules.distribution == Distribution::Slot => Some(u64::from(SLOTS)),
+        Table::Weights(sums) => sums.last().map(|sum| u64::from(*sum)),
+        Table::Points(_) | Table::Anywhere => None,
+    };
+    Some(common_multiple(period(before)?, period(after)?))
+}
+
+fn common_multiple(one: u64, other: u64) -> u64 {
+    let (mut divisor, mut rest) = (one, other);
+    while rest != 0 {
+        (divisor, rest) = (rest, divisor % rest);
+    }
+    one / divisor.max(1) * other
+}
+
+/// Two `ketama` rings: between two neighbouring points of either one, only the parts of servers take turns.
+fn between_points(
+    one: &[Point],
+    other: &[Point],
+    (hash, turn): (KeyHash, u64),
+    differ: impl Fn(u32, u32) -> bool,
+) -> Share {
+    let mut ends: Vec<u32> = one.iter().chain(other).map(|point| point.value).collect();
+    ends.push(u32::MAX);
+    ends.sort_unstable();
+    ends.dedup();
+    let values = hash.values();
+    let (mut moved, mut start) = (0, 0);
+    for end in ends {
+        let next = (u64::from(end) + 1).min(values);
+        if next > start {
+            let tried = turn.min(next - start);
+            let differ = (next - tried..next).filter(|hash| differ(*hash as u32, *hash as u32));
+            moved += (next - start) * differ.count() as u64 / tried;
+        }
+        start = next.max(start);
+    }
+    Share::of(moved, values)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::ring::Rules;
+
+    fn ring(hash: KeyHash, distribution: Distribution, servers: &[(&str, u32)]) -> Ring {
+        let rules = Rules {
+            hash,
+            distribution,
+            hash_tag: None,
+        };
+        Ring::new(&rules, servers.iter().copied())
+    }
+
+    /// The share by many hashes of either ring, to compare with.
+    fn sampled(before: &Ring, after: &Ring) -> u64 {
+        let hashes = (0..200_000_u32).map(scattered);
+        let moved = hashes.filter(|hash| before.server_at(*hash) != after.server_at(*hash));
+        moved.count() as u64 * 5
+    }
+
+    #[test]
+    fn the_share_is_that_of_many_keys() {
+        let few = [("a", 1), ("b", 1), ("c", 2)];
+        let more = [("a", 1), ("b", 1), ("c", 2), ("d", 1)];
+        for (one, other) in [
+            (Distribution::Ketama, Distribution::Ketama),
+            (Distribution::Modula, Distribution::Modula),
+            (Distribution::Slot, Distribution::Slot),
+            (Distribution::Slot, Distribution::Modula),
+            (Distribution::Ketama, Distribution::Modula),
+        ] {
+            let (before, after) = (ring(KeyHash::Murmur, one, &few), ring(KeyHash::Murmur, other, &more));
+            let share = moved(&before, &after, |one, other| one == other).millionths;
+            let expected = sampled(&before, &after);
+            assert!(
+                share.abs_diff(expected) < 5_000,
+                "{one:?} {other:?}: {share} {expected}"
+            );
+            let none = moved(&before, &before, |one, other| one == other);
+            assert!(none.is_none(), "{one:?}: {none}");
+        }
+    }
+
+    #[test]
+    fn a_new_server_takes_its_own_share_from_consistent_hashing() {
+        let names: Vec<String> = (0..121).map(|number| format!("server{number:03}")).collect();
+        let servers: Vec<(&str, u32)> = names.iter().map(|name| (name.as_str(), 1)).collect();
+        let before = ring(KeyHash::Fnv64a, Distribution::Ketama, &servers[..120]);
+        let after = ring(KeyHash::Fnv64a, Distribution::Ketama, &servers);
+        let share = moved(&before, &after, |one, other| one == other);
+        assert!((5_000..12_000).contains(&share.millionths), "{share}");
+    }
+
+    #[test]
+    fn another_hash_moves_what_chance_does_not_leave() {
+        let servers = [("a", 1), ("b", 1), ("c", 1), ("d", 1)];
+        let before = ring(KeyHash::Fnv64a, Distribution::Ketama, &servers);
+        let after = ring(KeyHash::Murmur, Distribution::Ketama, &servers);
+        let share = moved(&before, &after, |one, other| one == other);
+        assert!((700_000..800_000).contains(&share.millionths), "{share}");
+    }
+
+    #[test]
+    fn a_share_is_shown_in_percent() {
+        for (millionths, text) in [
+            (0, "0 %"),
+            (1, "less than 0.1 %"),
+            (8_264, "0.8 %"),
+            (99_499, "9.9 %"),
+            (99_500, "10 %"),
+            (754_999, "75 %"),
+            (1_000_000, "100 %"),
+        ] {
+            assert_eq!(Share { millionths }.to_string(), text);
+        }
+        assert_eq!(Share::of(1, 1 << 32).millionths, 1);
+        assert_eq!(Share::of(7, 7), Share::ALL);
+    }
+}

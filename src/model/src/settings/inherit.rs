@@ -1,0 +1,98 @@
+//! Inheritance: a configuration from the settings of the whole fleet, of pools, and of the group itself.
+
+use super::{RENAME_COMMAND, Row, change, put, row};
+use crate::{GroupConfig, GroupOwn, Setting};
+
+/// The configuration of a group that keeps its own values from `config`, and inherits the others. Of several levels that set
+/// the same, the last one counts.
+pub fn inherit<'a>(config: &GroupConfig, own: &GroupOwn, levels: impl Iterator<Item = &'a [Setting]>) -> GroupConfig {
+    // One down vote is never enough by default: without a quorum to inherit, a group keeps the one that it has.
+    let mut inherited = GroupConfig {
+        quorum: config.quorum,
+        ..GroupConfig::default()
+    };
+    for level in levels {
+        put_level(&mut inherited, level);
+    }
+    let mut settings = change::all(config);
+    settings.retain(|setting| own.has(row(setting).name));
+    if own.has(RENAME_COMMAND.name) {
+        inherited.renamed.clear();
+    }
+    put_level(&mut inherited, &settings);
+    inherited
+}
+
+/// The configuration of a group that has nothing of its own. Without a quorum to inherit it is that of `known`.
+pub fn inherited<'a>(known: &GroupConfig, levels: impl Iterator<Item = &'a [Setting]>) -> GroupConfig {
+    inherit(known, &GroupOwn::nothing(), levels)
+}
+
+/// A level that renames commands replaces the names that an earlier one gave, like every other value.
+fn put_level(config: &mut GroupConfig, level: &[Setting]) {
+    if level.iter().any(|setting| is_of(&RENAME_COMMAND, setting)) {
+        config.renamed.clear();
+    }
+    for setting in level {
+        // What no group can have is refused where it is set.
+        _ = put(config, setting);
+    }
+}
+
+pub fn is_of(wanted: &Row, setting: &Setting) -> bool {
+    std::ptr::eq(row(setting), wanted)
+}
+
+/// The settings of one row in a configuration: one, or a rename per command.
+pub fn of_row(config: &GroupConfig, wanted: &Row) -> Vec<Setting> {
+    let mut settings = change::all(config);
+    settings.retain(|setting| is_of(wanted, setting));
+    settings
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn rename(command: &str) -> Setting {
+        Setting::RenameCommand {
+            command: command.to_owned(),
+            to: "x".to_owned(),
+        }
+    }
+
+    #[test]
+    fn the_nearest_level_that_sets_a_value_counts() {
+        let own = |names: &[&str]| GroupOwn {
+            names: Some(names.iter().map(|name| (*name).into()).collect()),
+            ..GroupOwn::default()
+        };
+        let config = GroupConfig {
+            quorum: 3,
+            down_after_ms: 9_000,
+            ..GroupConfig::default()
+        };
+        let levels = [
+            vec![Setting::DownAfterMs(1_000), Setting::ParallelSyncs(2), rename("config")],
+            vec![Setting::DownAfterMs(2_000), rename("debug")],
+        ];
+        let with = |own: &GroupOwn| inherit(&config, own, levels.iter().map(Vec::as_slice));
+        let inherited = with(&own(&[]));
+        assert_eq!(
+            (inherited.quorum, inherited.down_after_ms, inherited.parallel_syncs),
+            (3, 2_000, 2)
+        );
+        assert_eq!(inherited.renamed.keys().collect::<Vec<_>>(), ["debug"]);
+        assert_eq!(with(&own(&["down-after-milliseconds"])).down_after_ms, 9_000);
+        assert!(
+            with(&own(&["rename-command"])).renamed.is_empty(),
+            "its own value is: none"
+        );
+        assert_eq!(
+            with(&GroupOwn::default()),
+            config,
+            "a group from before inherits nothing"
+        );
+    }
+}

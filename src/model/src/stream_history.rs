@@ -1,0 +1,171 @@
+//! How much a primary had written at earlier moments. So it is known how old the data of a replica is, whatever that says of its link.
+
+use std::sync::Arc;
+
+use crate::{Age, Facts, Instant, KeyCount, KeyCounts, Role};
+
+/// Moments that are kept: the longer ago, the further apart.
+const MOMENTS_MAX: usize = 64;
+const EVERY_MS: Age = 2_000;
+
+/// The offsets of a primary at earlier moments, and how many keys an instance had.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamHistory {
+    counts: KeyCounts,
+    /// Those of the stream before, which replicas still have until they follow another one.
+    former_counts: KeyCounts,
+    present: Stream,
+    /// The stream before its last restart, which its replicas still have until they follow it again.
+    former: Stream,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Stream {
+    /// The replication id that the offsets belong to.
+    replid: Option<Arc<str>>,
+    /// The oldest first.
+    moments: Vec<(Instant, u64)>,
+}
+
+impl StreamHistory {
+    /// Whether an INFO shows something to [note](Self::note).
+    pub fn lacks(&self, facts: &Facts, now: Instant) -> bool {
+        if self.counts.lacks(facts, now) {
+            return true;
+        }
+        let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
+            return self.present != Stream::default();
+        };
+        self.present.replid.as_ref() != Some(&lineage.replid) || self.present.is_due(now)
+    }
+
+    /// Adds what an INFO shows.
+    pub fn note(&mut self, facts: &Facts, now: Instant) {
+        self.count_keys(facts, now);
+        let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
+            (self.present, self.former) = Default::default();
+            return;
+        };
+        if self.present.replid.as_ref() != Some(&lineage.replid) {
+            let ended = std::mem::take(&mut self.present);
+            // A restarted primary draws another id when its first replica connects. No replica has the id before that.
+            if ended.moments.last().is_some_and(|(_, written)| *written > 0) {
+                self.former = ended;
+            }
+            self.present.replid = Some(lineage.replid.clone());
+        }
+        if self.present.is_due(now) {
+            self.present.note(facts.primary_offset, now);
+        }
+    }
+
+    fn count_keys(&mut self, facts: &Facts, now: Instant) {
+        if self.counts.lacks(facts, now)
+            && let Some(former) = self.counts.note(facts, now)
+        {
+            self.former_counts = former;
+        }
+    }
+
+    /// How many keys the instance had at places of a stream, the oldest first.
+    pub fn key_counts(&self, replid: &str) -> &[KeyCount] {
+        match self.counts.of_stream(replid) {
+            [] => self.former_counts.of_stream(replid),
+            present => present,
+        }
+    }
+
+    /// All key counts that are kept.
+    pub fn all_key_counts(&self) -> impl Iterator<Item = &KeyCount> {
+        self.former_counts.all().iter().chain(self.counts.all())
+    }
+
+    /// When the instance was last seen as the primary of a stream that has ended with a restart.
+    pub fn ended_at(&self, replid: &str) -> Option<Instant> {
+        let is_former = self.former.replid.as_deref() == Some(replid);
+        self.former.moments.last().filter(|_| is_former).map(|(at, _)| *at)
+    }
+
+    /// How much of this stream the primary had last been seen to have at a moment.
+    pub fn until(&self, replid: &str, moment: Instant) -> Option<u64> {
+        let mut moments = self.stream(replid)?.moments.iter().rev();
+        moments.find(|(at, _)| *at <= moment).map(|(_, written)| *written)
+    }
+
+    fn stream(&self, replid: &str) -> Option<&Stream> {
+        let streams = [&self.present, &self.former];
+        streams
+            .into_iter()
+            .find(|stream| stream.replid.as_deref() == Some(replid))
+    }
+
+    /// When the primary was first seen to have more than `offset` of this stream.
+    pub fn beyond(&self, replid: &str, offset: u64) -> Option<Instant> {
+        let mut moments = self.stream(replid)?.moments.iter();
+        moments.find(|(_, written)| *written > offset).map(|(at, _)| *at)
+    }
+}
+
+impl Stream {
+    fn is_due(&self, now: Instant) -> bool {
+        self.moments.last().is_none_or(|(at, _)| now.since(*at) >= EVERY_MS)
+    }
+
+    fn note(&mut self, offset: u64, now: Instant) {
+        if self.moments.len() == MOMENTS_MAX {
+            // The gap that a moment leaves matters less the longer ago it was.
+            let gap = |place: &usize| {
+                let [before, at, after] = [place - 1, *place, place + 1].map(|place| self.moments[place].0);
+                after.since(before) * 1_000 / now.since(at).max(1)
+            };
+            let least = (1..MOMENTS_MAX - 1).min_by_key(gap);
+            self.moments.remove(least.unwrap_or_default());
+        }
+        self.moments.push((now, offset));
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::Lineage;
+    use crate::testing::facts;
+
+    #[test]
+    fn the_age_of_an_offset_is_known_however_long_ago_it_was() {
+        let mut written = StreamHistory::default();
+        let mut primary = facts("a", Role::Primary);
+        let replid = primary.lineage.as_ref().unwrap().replid.clone();
+        for second in 0..2_000 {
+            primary.primary_offset = second * 10;
+            written.note(&primary, Instant(second * 1_000));
+        }
+        assert!(written.present.moments.len() <= MOMENTS_MAX);
+        let age = |offset| written.beyond(&replid, offset).map(|at| 2_000_000 - at.0);
+        assert_eq!(age(19_990), None, "it has everything");
+        assert!(age(19_900).unwrap() <= 10_000);
+        for (offset, expected) in [(19_000, 100_000), (17_000, 300_000), (9_000, 1_100_000)] {
+            let age = age(offset).unwrap();
+            assert!(
+                age <= expected && age * 10 > expected * 8,
+                "{age} {expected} {written:?}"
+            );
+        }
+        assert_eq!(written.beyond("another", 0), None);
+
+        // It was restarted, and its replicas do not follow it yet.
+        let restarted = Lineage {
+            replid: "restarted".into(),
+            replid2: None,
+        };
+        primary.lineage = Some(restarted);
+        written.note(&primary, Instant(2_000_000));
+        assert!(written.beyond(&replid, 19_900).is_some() && written.beyond("restarted", 0).is_some());
+        primary.role = Role::Replica;
+        assert!(written.lacks(&primary, Instant(2_001_000)));
+        written.note(&primary, Instant(2_001_000));
+        assert_eq!(written.beyond(&replid, 0), None, "it is no primary any more");
+        assert_eq!(written.key_counts(&replid).last().unwrap().offset, 19_990);
+    }
+}

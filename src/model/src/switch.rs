@@ -1,0 +1,29 @@
+//! The record of a change of a group's primary.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Address, Epoch, Fork, HostName, Revision, RunId, Timestamp};
+
+/// A completed change of the primary.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    pub revision: Revision,
+    pub from: Address,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_host: Option<HostName>,
+    pub to: Address,
+    /// Config epoch after.
+    pub epoch: Epoch,
+    pub at: Timestamp,
+    /// The failover was automatic.
+    pub automatic: bool,
+    /// Where the new primary left the history of the former one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fork: Option<Fork>,
+    /// The process that was the primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_run_id: Option<RunId>,
+    /// The process that was promoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to_run_id: Option<RunId>,
+}

@@ -1,0 +1,136 @@
+//! Literals for unit tests: a group, its members, and what is seen of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use crate::{
+    Address, Aof, Copied, Facts, Group, GroupConfig, GroupId, GroupName, GroupOwn, Instant, Lineage, LinkState, Loaded,
+    Member, MemorySizes, Monitored, RequestCounts, Role, RunId, ServerRelease, Sighting, Verdict,
+};
+
+/// A primary and its replicas.
+pub const ADDRESSES: [Address; 3] = [at(1), at(2), at(3)];
+
+const fn at(host: u8) -> Address {
+    Address {
+        ip: IpAddr::V4(Ipv4Addr::new(10, 0, 0, host)),
+        port: 6379,
+    }
+}
+
+fn lineage() -> Lineage {
+    Lineage {
+        replid: "data".into(),
+        replid2: None,
+    }
+}
+
+/// A member in sync.
+pub fn member(run_id: &str) -> Member {
+    Member {
+        run_id: Some(RunId::new(run_id)),
+        lineage: Some(lineage()),
+        synced: true,
+        non_empty: true,
+        quarantine: None,
+        priority: None,
+        joining: false,
+        reads: None,
+        old: None,
+        promoted: false,
+        ephemeral: false,
+    }
+}
+
+/// A group with a primary, run id `a`.
+pub fn group() -> Group {
+    let primary = ADDRESSES[0];
+    Group {
+        id: GroupId(1),
+        name: GroupName::new("g").unwrap(),
+        monitored: Monitored {
+            host: None,
+            address: primary,
+            quorum: 1,
+        },
+        config: GroupConfig::default(),
+        own: GroupOwn::default(),
+        primary,
+        members: BTreeMap::from([(primary, member("a"))]),
+        hosts: BTreeMap::new(),
+        other_addresses: BTreeMap::new(),
+        epoch: 0,
+        config_epoch: 0,
+        failover: None,
+        outage: None,
+        switches: Vec::new(),
+        abort: None,
+        histories: Vec::new(),
+        wish: None,
+        unproven: false,
+        lost: None,
+        bridges: BTreeSet::new(),
+        keeper: None,
+        given_up: BTreeMap::new(),
+        version: 1,
+        created: 1,
+    }
+}
+
+/// An instance that has just answered.
+pub fn seen_up(facts: Facts, now: Instant) -> Sighting {
+    Sighting {
+        verdict: Verdict::Up,
+        link: LinkState::Connected,
+        ok_reply_at: now,
+        reply_at: now,
+        facts: Some(Arc::new(facts)),
+        facts_at: Some(now),
+        ..Sighting::default()
+    }
+}
+
+/// INFO of a healthy instance.
+pub fn facts(run_id: &str, role: Role) -> Facts {
+    let primary = (role == Role::Replica).then_some(ADDRESSES[0]);
+    Facts {
+        run_id: RunId::new(run_id),
+        release: ServerRelease::redis("7.0.15"),
+        role,
+        takes_writes: false,
+        cluster_enabled: false,
+        lineage: Some(lineage()),
+        second_offset: 0,
+        primary_offset: 100,
+        replica_offset: if role == Role::Replica { 100 } else { 0 },
+        primary,
+        primary_host: String::new(),
+        primary_port: 0,
+        primary_link_up: primary.is_some(),
+        primary_link_down_ms: Some(0),
+        sync_in_progress: false,
+        copied: Copied::Nothing,
+        loaded_percent: None,
+        priority: (role == Role::Replica).then_some(100),
+        announced: true,
+        loading: false,
+        keys: 1,
+        volatile_keys: 0,
+        loaded: Loaded::Unknown,
+        aof: Aof::Off,
+        evicted_keys: 0,
+        clients: 1,
+        uptime_s: 1,
+        memory: MemorySizes::default(),
+        snapshot_failed: false,
+        log_failed: false,
+        needs_replicas: false,
+        has_module_against_atomic: false,
+        failing_over: Some(false),
+        replicas: Vec::new(),
+        named_replicas: Vec::new(),
+        silent_replicas: Vec::new(),
+        requests: RequestCounts::default(),
+    }
+}

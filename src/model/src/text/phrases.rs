@@ -1,0 +1,188 @@
+//! Numbers in words.
+
+use crate::{Age, DAY_MS, Loss, LossCount, Timestamp};
+
+/// The beginning of a text, in whole characters.
+pub fn shortened(text: &str, bytes_max: usize) -> &str {
+    let mut end = text.len().min(bytes_max);
+    while !text.is_char_boundary(end) {
+        end -= 1;
+    }
+    &text[..end]
+}
+
+/// A length of time: `350 ms`, `3.1 s`, `12 s`, `2 min 55 s`, `3 h 5 min`, `4 d 2 h`.
+pub fn span(ms: Age) -> String {
+    let seconds = ms / 1_000;
+    let (minutes, hours) = (seconds / 60, seconds / 3_600);
+    match seconds {
+        0 => format!("{ms} ms"),
+        1..10 if ms % 1_000 >= 100 => format!("{seconds}.{} s", ms % 1_000 / 100),
+        1..60 => format!("{seconds} s"),
+        60..3_600 => two((minutes, "min"), (seconds % 60, "s")),
+        3_600..86_400 => two((hours, "h"), (minutes % 60, "min")),
+        _ => two((hours / 24, "d"), (hours % 24, "h")),
+    }
+}
+
+fn two((larger, unit): (u64, &str), (smaller, its_unit): (u64, &str)) -> String {
+    match smaller {
+        0 => format!("{larger} {unit}"),
+        _ => format!("{larger} {unit} {smaller} {its_unit}"),
+    }
+}
+
+/// A number of things: `1 host`, `20 hosts`, `2 proxies`, `2 keys`.
+pub fn count(number: u64, noun: &str) -> String {
+    let stem = noun
+        .strip_suffix('y')
+        .filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u']));
+    match (number, stem) {
+        (1, _) => format!("1 {noun}"),
+        (_, Some(stem)) => format!("{number} {stem}ies"),
+        (_, None) => format!("{number} {noun}s"),
+    }
+}
+
+/// A number of things, and what they do: `1 instance changes`, `2 instances change`.
+pub fn count_that(number: u64, noun: &str, [one, several]: [&str; 2]) -> String {
+    let verb = if number == 1 { one } else { several };
+    format!("{} {verb}", count(number, noun))
+}
+
+/// `1 node is`, `2 nodes are`.
+pub fn are(number: u64, noun: &str) -> String {
+    count_that(number, noun, ["is", "are"])
+}
+
+/// `1 group has`, `2 groups have`.
+pub fn have(number: u64, noun: &str) -> String {
+    count_that(number, noun, ["has", "have"])
+}
+
+/// What a switch has lost: `7 writes to 5 keys were lost (924 bytes)`.
+pub fn lost(loss: &Loss) -> String {
+    match loss {
+        Loss::Counted(LossCount { writes: 0, .. }) => "no write was lost".to_owned(),
+        Loss::Counted(LossCount {
+            writes,
+            keys,
+            bytes,
+            at_least,
+        }) => {
+            let least = if *at_least { "at least " } else { "" };
+            let (to, verb) = (count(*keys, "key"), if *writes == 1 { "was" } else { "were" });
+            format!(
+                "{least}{} to {to} {verb} lost ({})",
+                count(*writes, "write"),
+                count(*bytes, "byte")
+            )
+        }
+        Loss::Unknown { why, bytes_max } => {
+            let most = bytes_max.map_or_else(String::new, |bytes| format!(", at most {}", count(bytes, "byte")));
+            format!("what was lost is unknown{most}: {why}")
+        }
+    }
+}
+
+/// An amount of data in whole units: `212 MiB`, `12 GiB`; `None` if it is not worth a word.
+pub fn amount(bytes: u64) -> Option<String> {
+    match bytes >> 20 {
+        0 => None,
+        mib @ 1..10_240 => Some(format!("{mib} MiB")),
+        mib => Some(format!("{} GiB", mib >> 10)),
+    }
+}
+
+/// A part of an amount of data, in one unit: `1.2 of 2.5 TiB`.
+pub fn part_of(part: u64, whole: u64) -> String {
+    let (unit, name) = unit_for(part.max(whole));
+    format!("{} of {} {name}", in_units(part, unit), in_units(whole, unit))
+}
+
+/// An amount of data: `1.2 TiB`, `120 GiB`, `900 KiB`.
+pub fn data_size(bytes: u64) -> String {
+    let (unit, name) = unit_for(bytes);
+    format!("{} {name}", in_units(bytes, unit))
+}
+
+fn unit_for(bytes: u64) -> (u64, &'static str) {
+    const UNITS: [(u64, &str); 4] = [(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
+    let fits = |(unit, _): &(u64, &str)| bytes >= *unit;
+    UNITS.into_iter().find(fits).unwrap_or((1, "B"))
+}
+
+/// With a decimal while the number is small.
+fn in_units(bytes: u64, unit: u64) -> String {
+    match bytes.saturating_mul(10) / unit {
+        tenths @ 0..1_000 if unit > 1 => format!("{}.{}", tenths / 10, tenths % 10),
+        tenths => (tenths / 10).to_string(),
+    }
+}
+
+/// `until 06:00 UTC`, with the date if that is another day.
+pub fn until(end: Timestamp, now: Timestamp) -> String {
+    let ((today, _), (date, time)) = (now.date_and_time(), end.date_and_time());
+    let time = time.get(..5).unwrap_or(&time);
+    if date == today {
+        format!("until {time} UTC")
+    } else {
+        format!("until {date} {time} UTC")
+    }
+}
+
+/// `today 14:02 UTC`, `yesterday 14:02 UTC`, `2026-03-12 14:02 UTC`.
+pub fn day_and_time(at: Timestamp, now: Timestamp) -> String {
+    let (date, time) = at.date_and_time();
+    let time = time.get(..5).unwrap_or(&time);
+    let is_day = |day: Timestamp| day.date_and_time().0 == date;
+    let day = match () {
+        () if is_day(now) => "today",
+        () if is_day(Timestamp(now.0.saturating_sub(DAY_MS))) => "yesterday",
+        () => &date,
+    };
+    format!("{day} {time} UTC")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_length_of_time_has_two_units_at_most() {
+        for (ms, text) in [
+            (0, "0 ms"),
+            (999, "999 ms"),
+            (3_000, "3 s"),
+            (3_149, "3.1 s"),
+            (59_999, "59 s"),
+            (175_000, "2 min 55 s"),
+            (3_600_000, "1 h"),
+            (11_100_000, "3 h 5 min"),
+            (352_800_000, "4 d 2 h"),
+        ] {
+            assert_eq!(span(ms), text);
+        }
+    }
+
+    #[test]
+    fn a_moment_of_the_last_days_has_a_word_for_its_day() {
+        let now = Timestamp(1_773_454_447_000);
+        assert_eq!(day_and_time(now, now), "today 02:14 UTC");
+        assert_eq!(
+            day_and_time(Timestamp(now.0 - 12 * 3_600_000), now),
+            "yesterday 14:14 UTC"
+        );
+        assert_eq!(
+            day_and_time(Timestamp(now.0 - 48 * 3_600_000), now),
+            "2026-03-12 02:14 UTC"
+        );
+    }
+
+    #[test]
+    fn an_end_on_another_day_has_its_date() {
+        let now = Timestamp(1_773_454_447_000);
+        assert_eq!(until(Timestamp(now.0 + 60_000), now), "until 02:15 UTC");
+        assert_eq!(until(Timestamp(now.0 + 86_400_000), now), "until 2026-03-15 02:14 UTC");
+    }
+}

@@ -1,0 +1,309 @@
+//! Cache of the lists of all groups: clients that request one within a moment share it.
+//!
+//! Addresses, settings and verdicts in a list are as new as the reply; ages and the last INFO may be
+//! [`CachedLists::AGE_MS_MAX`] old, in the metrics of a large fleet [`metrics_age_ms`].
+//! What does not live here: the content of a list.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use cfgserver_api::view::{self, Make, View};
+use cfgserver_model::resp::Protocol;
+use cfgserver_model::{Age, Instant, Naming, Revision};
+use cfgserver_state::State;
+use cfgserver_state::sentinel::{GroupLines, Layout};
+
+/// The lists that were made last.
+#[derive(Debug, Default)]
+pub struct CachedLists {
+    masters: Shelf<(Protocol, Naming), Bytes>,
+    lines: Shelf<(Layout, Naming), Arc<GroupLines>>,
+    status: Shelf<bool, String>,
+    metrics: Shelf<(), String>,
+    /// When the metrics were asked for last, in milliseconds.
+    metrics_asked: AtomicU64,
+    /// Changes with every verdict and role that this node sees.
+    verdicts: AtomicU64,
+}
+
+/// One list of each kind.
+#[derive(Debug)]
+struct Shelf<K, T>(Mutex<Vec<(K, Kept<T>)>>);
+
+#[derive(Debug)]
+struct Kept<T> {
+    revision: Revision,
+    verdicts: u64,
+    made_at: Instant,
+    list: T,
+}
+
+impl CachedLists {
+    /// How old ages in a list may be.
+    pub const AGE_MS_MAX: Age = 100;
+
+    pub fn metrics_are_read(&self, now: Instant) {
+        self.metrics_asked.store(now.0, Ordering::Relaxed);
+    }
+
+    /// Whether the metrics of a large fleet should be made again now. Prometheus reads them less often than they get old, so it
+    /// would wait for them each time.
+    pub fn metrics_are_due(&self, state: &State, now: Instant) -> bool {
+        let age_ms_max = metrics_age_ms(state.group_count());
+        let asked_at = Instant(self.metrics_asked.load(Ordering::Relaxed));
+        if age_ms_max == Self::AGE_MS_MAX || now.since(asked_at) > ASKED_MS_MAX {
+            return false;
+        }
+        // Locked while they are made.
+        let Ok(shelf) = self.metrics.0.try_lock() else {
+            return false;
+        };
+        let Some((_, kept)) = shelf.first() else { return true };
+        let is_current = (kept.revision, kept.verdicts) == (state.revision(), self.verdicts.load(Ordering::Acquire));
+        let due_ms = if is_current {
+            age_ms_max - DUE_EARLIER_MS
+        } else {
+            age_ms_max / 2
+        };
+        now.since(kept.made_at) >= due_ms
+    }
+
+    /// A number that changes with every verdict and role that this node sees.
+    pub(super) fn verdicts(&self) -> u64 {
+        self.verdicts.load(Ordering::Acquire)
+    }
+
+    /// Marks the lists as outdated: a verdict or a role has changed. Call this after the change can be seen.
+    pub fn verdict_changed(&self) {
+        self.verdicts.fetch_add(1, Ordering::Release);
+    }
+}
+
+/// How old values in the metrics of a fleet may be. To make them takes about 10 microseconds a group, so this is one to two
+/// percent of a processor.
+fn metrics_age_ms(groups: usize) -> Age {
+    match groups {
+        0..LARGE_FLEET => CachedLists::AGE_MS_MAX,
+        groups => groups as Age,
+    }
+}
+
+/// Smallest number of groups for which metrics are made in advance.
+const LARGE_FLEET: usize = 2_000;
+/// How long before their greatest age the metrics are made again.
+const DUE_EARLIER_MS: Age = 1_000;
+/// Metrics that are not read for so long are not made in advance any more.
+const ASKED_MS_MAX: Age = 150_000;
+
+impl<K, T> Default for Shelf<K, T> {
+    fn default() -> Self {
+        Self(Mutex::new(Vec::new()))
+    }
+}
+
+impl<K: PartialEq, T: Clone> Shelf<K, T> {
+    /// The list, encoded again when the cached one is outdated. Other callers wait for it instead of encoding another.
+    fn get(&self, kind: K, verdicts: &AtomicU64, view: &View<'_>, make: impl FnOnce() -> T) -> T {
+        self.get_younger(CachedLists::AGE_MS_MAX, kind, verdicts, view, make)
+    }
+
+    fn get_younger(
+        &self,
+        age_ms_max: Age,
+        kind: K,
+        verdicts: &AtomicU64,
+        view: &View<'_>,
+        make: impl FnOnce() -> T,
+    ) -> T {
+        let mut shelf = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Read before the list is encoded: a verdict that changes meanwhile may be in the list or not.
+        let verdicts = verdicts.load(Ordering::Acquire);
+        let revision = view.state.revision();
+        let good = |kept: &Kept<T>| {
+            (kept.revision, kept.verdicts) == (revision, verdicts)
+                && kept.made_at <= view.now
+                && view.now.since(kept.made_at) < age_ms_max
+        };
+        if let Some((_, kept)) = shelf.iter().find(|(of, kept)| *of == kind && good(kept)) {
+            return kept.list.clone();
+        }
+        let list = make();
+        shelf.retain(|(of, _)| *of != kind);
+        let kept = Kept {
+            revision,
+            verdicts,
+            made_at: view.now,
+            list: list.clone(),
+        };
+        shelf.push((kind, kept));
+        list
+    }
+}
+
+impl view::Lists for CachedLists {
+    fn masters(&self, kind: (Protocol, Naming), view: &View<'_>, make: Make<'_, Bytes>) -> Bytes {
+        self.masters.get(kind, &self.verdicts, view, make)
+    }
+
+    fn lines(&self, kind: (Layout, Naming), view: &View<'_>, make: Make<'_, Arc<GroupLines>>) -> Arc<GroupLines> {
+        self.lines.get(kind, &self.verdicts, view, make)
+    }
+
+    fn status(&self, names_users: bool, view: &View<'_>, make: Make<'_, String>) -> String {
+        self.status.get(names_users, &self.verdicts, view, make)
+    }
+
+    fn metrics(&self, view: &View<'_>, make: Make<'_, String>) -> String {
+        self.metrics_are_read(view.now);
+        let age_ms_max = metrics_age_ms(view.state.group_count());
+        self.metrics.get_younger(age_ms_max, (), &self.verdicts, view, make)
+    }
+
+    fn renew_metrics(&self, view: &View<'_>, make: Make<'_, String>) {
+        self.metrics.get_younger(0, (), &self.verdicts, view, make);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use cfgserver_api::view::{Clients, Knowledge, Lists as _, NoFiles, Stats};
+    use cfgserver_leader::messages::NodeStatus;
+    use cfgserver_model::runtime_settings::RuntimeSettings;
+    use cfgserver_model::{Address, GroupId, GroupName, Sighting, Sightings, Times, Timestamp};
+    use cfgserver_state::{Command, Entry, apply};
+
+    use super::*;
+
+    struct Nobody;
+
+    impl Sightings for Nobody {
+        fn sighting(&self, _: GroupId, _: Address) -> Option<Sighting> {
+            None
+        }
+    }
+
+    impl Knowledge for Nobody {}
+
+    impl Clients for Nobody {
+        fn list(&self) -> String {
+            String::new()
+        }
+
+        fn count(&self) -> u64 {
+            0
+        }
+
+        fn max(&self) -> u64 {
+            0
+        }
+
+        fn subscribers(&self) -> u64 {
+            0
+        }
+    }
+
+    fn view<'a>(state: &State, node: &'a NodeStatus, stats: &'a Stats, now: u64) -> View<'a> {
+        View {
+            state: Arc::new(state.clone()),
+            knowledge: &Nobody,
+            node,
+            clients: &Nobody,
+            runtime_settings: Arc::new(RuntimeSettings::default()),
+            scripts: Arc::default(),
+            files: &NoFiles,
+            stats,
+            now: Instant(now),
+            times: Times::default(),
+        }
+    }
+
+    fn monitor(number: u16) -> Entry {
+        let command = Command::Monitor {
+            name: GroupName::new(format!("a-b-{number}")).expect("a name"),
+            primary: format!("127.0.0.1:{}", number + 1).parse().expect("an address"),
+            host: None,
+            quorum: 1,
+            settings: Vec::new(),
+        };
+        Entry::new(command, Timestamp(1))
+    }
+
+    #[test]
+    fn metrics_of_a_large_fleet_are_made_in_advance_while_they_are_read() {
+        let (mut state, lists) = (State::default(), CachedLists::default());
+        for number in 0..LARGE_FLEET as u16 {
+            apply(&mut state, &monitor(number));
+        }
+        let (node, stats) = (NodeStatus::default(), Stats::default());
+        let read = |now| lists.metrics(&view(&state, &node, &stats, now), Box::new(|| now.to_string()));
+        let is_due = |now| lists.metrics_are_due(&state, Instant(now));
+        assert!(!is_due(1_000_000), "they were never read");
+        lists.metrics_are_read(Instant(1_000));
+        assert!(is_due(1_000), "they will be read soon");
+        assert_eq!([read(1_000), read(2_999), read(3_000)], ["1000", "1000", "3000"]);
+        assert_eq!([3_999, 4_000].map(is_due), [false, true]);
+        lists.renew_metrics(&view(&state, &node, &stats, 4_000), Box::new(|| "new".to_owned()));
+        assert!(!is_due(4_000));
+        assert_eq!(read(5_999), "new");
+        lists.verdict_changed();
+        assert_eq!([4_999, 5_000].map(is_due), [false, true], "a verdict changed");
+        assert_eq!(read(5_999), "5999");
+        assert_eq!(
+            [155_999, 156_000].map(is_due),
+            [true, false],
+            "they are not read any more"
+        );
+        assert!(
+            !lists.metrics_are_due(&State::default(), Instant(9_000)),
+            "a small fleet"
+        );
+    }
+
+    /// How often a list of `protocol` was made, one look after the other.
+    struct Looks {
+        lists: CachedLists,
+        made: Cell<u32>,
+    }
+
+    impl Looks {
+        fn look(&self, state: &State, now: u64, protocol: Protocol) -> u32 {
+            let (node, stats) = (NodeStatus::default(), Stats::default());
+            let view = view(state, &node, &stats, now);
+            let make = || {
+                self.made.set(self.made.get() + 1);
+                Bytes::new()
+            };
+            let kind = (protocol, Naming::Addresses);
+            self.lists.masters(kind, &view, Box::new(make));
+            self.made.get()
+        }
+    }
+
+    #[test]
+    fn a_list_is_made_again_when_anything_but_ages_changed_and_after_a_moment() {
+        let looks = Looks {
+            lists: CachedLists::default(),
+            made: Cell::new(0),
+        };
+        let mut state = State::default();
+        assert_eq!(looks.look(&state, 1_000, Protocol::Resp2), 1);
+        assert_eq!(looks.look(&state, 1_099, Protocol::Resp2), 1, "a moment later");
+        assert_eq!(looks.look(&state, 1_099, Protocol::Resp3), 2, "in other words");
+        assert_eq!(looks.look(&state, 1_099, Protocol::Resp2), 2, "both are kept");
+        assert_eq!(looks.look(&state, 1_100, Protocol::Resp2), 3, "its ages are old");
+        looks.lists.verdict_changed();
+        assert_eq!(looks.look(&state, 1_100, Protocol::Resp2), 4, "a verdict changed");
+        let entry = monitor(1);
+        apply(&mut state, &entry);
+        assert!(state.revision() > 0);
+        assert_eq!(looks.look(&state, 1_100, Protocol::Resp2), 5, "the state changed");
+        assert_eq!(
+            looks.look(&state, 1_050, Protocol::Resp2),
+            6,
+            "it is of later than the look"
+        );
+    }
+}

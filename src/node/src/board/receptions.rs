@@ -1,0 +1,82 @@
+//! How the instances treat the nodes and clients, as far as they were asked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{Address, Group, GroupId, InstanceLogin, Logins, Permission, Reception};
+
+/// What is known of instances.
+#[derive(Default)]
+pub(super) struct Receptions {
+    /// Which commands the members of a group refuse, and under which login.
+    refused: BTreeMap<GroupId, BTreeMap<Address, (InstanceLogin, Vec<Permission>)>>,
+    /// Members with the same users share them.
+    logins: BTreeMap<GroupId, BTreeMap<Address, Arc<Logins>>>,
+}
+
+/// Removes an entry, and its group if that was the last one. Returns whether there was one.
+fn remove<T>(all: &mut BTreeMap<GroupId, BTreeMap<Address, T>>, group: GroupId, address: Address) -> bool {
+    let Some(members) = all.get_mut(&group) else {
+        return false;
+    };
+    let was_known = members.remove(&address).is_some();
+    if members.is_empty() {
+        all.remove(&group);
+    }
+    was_known
+}
+
+impl Receptions {
+    /// Records what an instance replied to this login. Returns whether that changes anything.
+    pub(super) fn put(&mut self, group: GroupId, login: InstanceLogin, reception: Reception) -> bool {
+        let address = login.address;
+        let has_other_logins = self.put_logins(group, address, reception.logins);
+        if reception.refused.is_empty() {
+            return remove(&mut self.refused, group, address) || has_other_logins;
+        }
+        let refused = (login, reception.refused);
+        let members = self.refused.entry(group).or_default();
+        let is_same = members.get(&address) == Some(&refused);
+        members.insert(address, refused);
+        !is_same || has_other_logins
+    }
+
+    fn put_logins(&mut self, group: GroupId, address: Address, logins: Option<Logins>) -> bool {
+        let Some(logins) = logins else {
+            return remove(&mut self.logins, group, address);
+        };
+        let members = self.logins.entry(group).or_default();
+        let is_same = members.get(&address).is_some_and(|known| **known == logins);
+        if !is_same {
+            let shared = members.values().find(|known| ***known == logins).cloned();
+            members.insert(address, shared.unwrap_or_else(|| Arc::new(logins)));
+        }
+        !is_same
+    }
+
+    /// Forgets an instance. Returns whether anything was known of it.
+    pub(super) fn forget(&mut self, group: GroupId, address: Address) -> bool {
+        remove(&mut self.refused, group, address) | remove(&mut self.logins, group, address)
+    }
+
+    pub(super) fn refused(&self, group: &Group) -> BTreeMap<Address, Vec<Permission>> {
+        let members = self.refused.get(&group.id).into_iter().flatten();
+        let current = members.filter(|(address, (login, _))| *login == InstanceLogin::new(**address, &group.config));
+        current
+            .map(|(address, (_, refused))| (*address, refused.clone()))
+            .collect()
+    }
+
+    pub(super) fn lacking_logins(&self, group: &Group) -> BTreeMap<Address, Vec<String>> {
+        let members = self.logins.get(&group.id);
+        let Some((members, primary)) = members.and_then(|members| Some((members, members.get(&group.primary)?))) else {
+            return BTreeMap::new();
+        };
+        let others = members.iter().filter(|(_, logins)| !Arc::ptr_eq(logins, primary));
+        let lacking = others.map(|(address, logins)| {
+            let users: BTreeSet<&str> = logins.lacks(primary).collect();
+            (*address, users.into_iter().map(str::to_owned).collect::<Vec<_>>())
+        });
+        lacking.filter(|(_, users)| !users.is_empty()).collect()
+    }
+}

@@ -1,0 +1,309 @@
+//! The hub: publishes events of the log and of this node's own observations to every subscriber.
+//!
+//! ```text
+//! state + events -> Hub::publish: 1. events into every queue  2. state onto the board  3. wake -> Subscription
+//! ```
+//!
+//! Because of that order a connection that has loaded the board's state finds every event up to the revision of this
+//! state in its queue. It delivers these before it answers from the state, so that its client never sees an older
+//! address after a newer one. An event is encoded once and shared. The session decides which events its client gets.
+//! What does not live here: channels, patterns, sockets.
+
+mod queue;
+mod thread_waker;
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
+
+use cfgserver_io::lock;
+use cfgserver_model::{Event, Revision};
+use cfgserver_state::State;
+use cfgserver_state::sentinel::{self, Around, Published};
+pub use queue::Wanted;
+use queue::{Publication, Pushed, Queue};
+use thread_waker::ThreadWaker;
+use tracing::info;
+
+use crate::board::Board;
+
+/// Bytes of events that may wait for one subscriber, as in Redis: several times those of ten thousand new groups. The
+/// queues share the events, so that many slow subscribers need little more memory than one.
+pub const QUEUE_BYTES_MAX: usize = 32 << 20;
+/// Batches of events that may wait for all subscribers together. Each costs a queue 8 to 16 bytes.
+const BATCHES_MAX: usize = 8 << 20;
+
+/// Publishes states and events. A subscription whose queue is full is closed and counted: a subscriber can lose its
+/// connection, but never a single event. If all queues together are full, the longest ones are closed.
+pub struct Hub {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    board: Arc<Board>,
+    queue_bytes_max: usize,
+    /// See [`BATCHES_MAX`].
+    batches_max: usize,
+    /// Locked while events are enqueued and their state is published, so that a new subscriber gets both or neither.
+    queues: Mutex<Queues>,
+    /// One for each runtime whose subscribers are woken together.
+    wakers: Mutex<Vec<Arc<ThreadWaker>>>,
+    next_id: AtomicU64,
+    overflows: AtomicU64,
+}
+
+/// The queues of all subscriptions, sorted by thread.
+type Queues = BTreeMap<SubscriptionId, Arc<Queue>>;
+
+/// Index of the thread's waker, if it has one, and a unique number.
+type SubscriptionId = (Option<usize>, u64);
+
+impl Hub {
+    /// A hub that publishes states on `board`.
+    pub fn new(board: Arc<Board>) -> Self {
+        Self::with_bound(board, QUEUE_BYTES_MAX)
+    }
+
+    /// A hub whose subscriptions hold at most `queue_bytes_max` bytes.
+    pub fn with_bound(board: Arc<Board>, queue_bytes_max: usize) -> Self {
+        Self::with_bounds(board, queue_bytes_max, BATCHES_MAX)
+    }
+
+    fn with_bounds(board: Arc<Board>, queue_bytes_max: usize, batches_max: usize) -> Self {
+        Self {
+            shared: Arc::new(Shared {
+                board,
+                queue_bytes_max,
+                batches_max,
+                queues: Mutex::default(),
+                wakers: Mutex::default(),
+                next_id: AtomicU64::new(0),
+                overflows: AtomicU64::new(0),
+            }),
+        }
+    }
+
+    /// Subscribes to every event from now on. Call it before loading the state from which the subscriber is answered:
+    /// otherwise an event between the two would be missed.
+    pub fn subscribe(&self) -> Subscription {
+        let number = self.shared.next_id.fetch_add(1, Ordering::Relaxed);
+        let (thread, waker) = self.shared.waker_here().unzip();
+        let queue = Arc::new(Queue::new(self.shared.queue_bytes_max, waker));
+        self.shared.lock().insert((thread, number), queue.clone());
+        Subscription {
+            id: (thread, number),
+            queue,
+            wanted: Wanted::default(),
+            shared: self.shared.clone(),
+        }
+    }
+
+    /// Publishes an applied state, and the events between the state before and this one.
+    pub fn publish(&self, state: Arc<State>, events: Vec<Event>) {
+        self.send(&events, Some(state));
+    }
+
+    /// Publishes an event that only this node has observed. It is not in the log.
+    pub fn publish_local(&self, event: Event) {
+        self.send(&[event], None);
+    }
+
+    /// Publishes events, and the state after them if that is another one.
+    fn send(&self, events: &[Event], state: Option<Arc<State>>) {
+        let before = self.shared.board.state();
+        let around = Around {
+            before: &before,
+            after: state.as_ref().unwrap_or(&before),
+        };
+        let publication = render(events, around);
+        let mut queues = self.shared.lock();
+        self.shared.enqueue(&mut queues, &publication);
+        if let Some(state) = state {
+            self.shared.board.publish_state(state);
+        }
+        wake(&queues, &publication);
+        drop(queues);
+        log(&publication);
+    }
+
+    /// Wakes the subscribers of the runtime on which it runs, as long as it runs. It covers subscriptions that are made
+    /// there after its first poll. A publisher then wakes only this task.
+    pub fn wake_here(&self) -> impl Future<Output = ()> + Send + use<> {
+        let shared = self.shared.clone();
+        async move {
+            let (thread, waker) = shared.add_waker();
+            loop {
+                waker.notified().await;
+                let queues = shared.lock();
+                let own = queues.range((Some(thread), 0)..=(Some(thread), u64::MAX));
+                own.for_each(|(_, queue)| queue.wake());
+            }
+        }
+    }
+
+    pub fn subscriptions(&self) -> usize {
+        self.shared.lock().len()
+    }
+
+    /// Number of subscriptions that were closed because their queue was full.
+    pub fn overflows(&self) -> u64 {
+        self.shared.overflows.load(Ordering::Relaxed)
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, Queues> {
+        lock(&self.queues)
+    }
+
+    /// Adds a waker for the current runtime. Returns it with its index.
+    fn add_waker(&self) -> (usize, Arc<ThreadWaker>) {
+        let mut wakers = lock(&self.wakers);
+        let waker = Arc::new(ThreadWaker::here());
+        wakers.push(waker.clone());
+        (wakers.len() - 1, waker)
+    }
+
+    /// The waker of the current runtime, with its index.
+    fn waker_here(&self) -> Option<(usize, Arc<ThreadWaker>)> {
+        let wakers = lock(&self.wakers);
+        let index = wakers.iter().position(|waker| waker.is_here())?;
+        Some((index, wakers[index].clone()))
+    }
+
+    fn enqueue(&self, queues: &mut Queues, publication: &Publication) {
+        if publication.events().is_empty() {
+            return;
+        }
+        let mut waiting = 0;
+        queues.retain(|_, queue| match queue.push(publication) {
+            Pushed::Queued(batches) => {
+                waiting += batches;
+                true
+            }
+            Pushed::Overflowed => {
+                self.count_closed(queue);
+                false
+            }
+        });
+        while waiting > self.batches_max {
+            let lengths = queues.iter().map(|(id, queue)| (queue.batches(), *id));
+            let Some((batches, longest)) = lengths.max() else {
+                return;
+            };
+            if let Some(queue) = queues.remove(&longest) {
+                queue.close();
+                self.count_closed(&queue);
+            }
+            waiting = waiting.saturating_sub(batches.max(1));
+        }
+    }
+
+    /// Wakes the subscriber of a closed queue directly: it leaves the list, where the task of its thread would find it.
+    fn count_closed(&self, queue: &Queue) {
+        self.overflows.fetch_add(1, Ordering::Relaxed);
+        queue.wake();
+    }
+}
+
+fn render(events: &[Event], around: Around<'_>) -> Publication {
+    let published = events.iter().map(|event| sentinel::publish_around(event, around));
+    Publication::new(published.map(Arc::new).collect())
+}
+
+/// Writes published events to the log of this node. Called after the subscribers were woken, which it must not delay.
+fn log(publication: &Publication) {
+    for event in publication.events() {
+        let payload = String::from_utf8_lossy(&event.payload);
+        info!(target: "cfgserver::event", "{} {payload}", event.channel);
+    }
+}
+
+fn wake(queues: &Queues, publication: &Publication) {
+    if !publication.events().is_empty() {
+        queues.values().for_each(|queue| queue.notify());
+    }
+}
+
+/// The events of one subscriber, in order. Dropping it ends the subscription.
+pub struct Subscription {
+    id: SubscriptionId,
+    queue: Arc<Queue>,
+    wanted: Wanted,
+    shared: Arc<Shared>,
+}
+
+impl Subscription {
+    /// Sets which events are queued from now on. Like [`Hub::subscribe`], call it before loading the state.
+    pub fn want(&mut self, wanted: Wanted) {
+        if self.wanted != wanted {
+            // The lock keeps this from happening between the events and their state.
+            let _queues = self.shared.lock();
+            self.queue.want(wanted);
+            self.wanted = wanted;
+        }
+    }
+
+    /// Takes the next event, if it belongs to a state of at most the revision `up_to`. An event without a revision only
+    /// waits for the events before it.
+    pub fn try_next(&mut self, up_to: Revision) -> Option<Arc<Published>> {
+        self.queue.pop(up_to)
+    }
+
+    /// Waits for the next event whose state is on the board. `None` when the subscription is closed.
+    pub async fn next(&mut self) -> Option<Arc<Published>> {
+        loop {
+            self.ready().await;
+            if self.overflowed() {
+                return None;
+            }
+            if let Some(event) = self.try_next(self.shared.board.state().revision()) {
+                return Some(event);
+            }
+        }
+    }
+
+    /// Waits until there is an event whose state is on the board, or the subscription is closed.
+    pub async fn ready(&mut self) {
+        poll_fn(|context| self.poll_ready(context)).await;
+    }
+
+    /// [`Self::ready`] for a task that polls other sources as well.
+    pub fn poll_ready(&self, context: &Context<'_>) -> Poll<()> {
+        self.queue.register_waiter(context.waker());
+        if self.queue.is_ready(self.shared.board.state().revision()) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
+    }
+
+    pub async fn closed(&mut self) {
+        let closed = |context: &mut Context<'_>| {
+            self.queue.register_waiter(context.waker());
+            if self.overflowed() {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        };
+        poll_fn(closed).await;
+    }
+
+    /// Whether the subscription is closed because its queue was full. The queued events are dropped.
+    pub fn overflowed(&self) -> bool {
+        self.queue.overflowed()
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        self.shared.lock().remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests;

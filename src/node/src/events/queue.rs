@@ -1,0 +1,219 @@
+//! The bounded queue of one subscriber.
+//!
+//! Full: the queue drops everything and stays closed. It never drops a single event and continues: a subscriber that
+//! missed a switch would use the old primary without knowing, while one that is disconnected connects again and looks
+//! it up.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::Waker;
+
+use cfgserver_io::lock;
+use cfgserver_model::Revision;
+use cfgserver_state::sentinel::Published;
+use futures_util::task::AtomicWaker;
+
+use super::thread_waker::ThreadWaker;
+
+/// What an event counts besides its channel and payload: its RESP frame and its entry in the queue.
+const EVENT_BYTES: usize = 64;
+
+/// An empty list of batches that has room for more than this is freed.
+const KEEP_BATCHES: usize = 64;
+
+/// Events that were published together. All queues share them, so that a large burst costs each queue one entry.
+pub(super) struct Batch {
+    events: Vec<Arc<Published>>,
+    bytes: usize,
+}
+
+/// What is published at once, as each kind of subscription takes it.
+pub(super) struct Publication {
+    everything: Arc<Batch>,
+    switches: Arc<Batch>,
+}
+
+/// The events of one subscriber that were not taken yet.
+pub(super) struct Queue {
+    bytes_max: usize,
+    content: Mutex<Content>,
+    /// Events were pushed since the last wake.
+    has_new: AtomicBool,
+    /// The task of the subscriber.
+    waiter: AtomicWaker,
+    /// Wakes the subscribers of its thread; `None` when the publisher wakes it directly.
+    thread_waker: Option<Arc<ThreadWaker>>,
+}
+
+#[derive(Default)]
+struct Content {
+    /// None is empty or taken as a whole.
+    batches: VecDeque<Arc<Batch>>,
+    /// How many events of the first batch were taken.
+    taken: usize,
+    /// Of the events that were not taken.
+    bytes: usize,
+    overflowed: bool,
+    wanted: Wanted,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Wanted {
+    #[default]
+    Everything,
+    /// Only changes of a primary's address, also those of a group that is monitored again. Most subscribers are proxies
+    /// and want nothing else; most events are others.
+    Switches,
+}
+
+pub(super) enum Pushed {
+    /// The number of batches in the queue.
+    Queued(usize),
+    Overflowed,
+}
+
+impl Batch {
+    fn new(events: Vec<Arc<Published>>) -> Arc<Self> {
+        let bytes = events.iter().map(|event| weight(event)).sum();
+        Arc::new(Self { events, bytes })
+    }
+}
+
+impl Publication {
+    pub(super) fn new(events: Vec<Arc<Published>>) -> Self {
+        let switches: Vec<_> = events.iter().filter(|event| event.says_where()).cloned().collect();
+        let only_switches = switches.len() == events.len();
+        let everything = Batch::new(events);
+        let switches = if only_switches {
+            everything.clone()
+        } else {
+            Batch::new(switches)
+        };
+        Self { everything, switches }
+    }
+
+    pub(super) fn events(&self) -> &[Arc<Published>] {
+        &self.everything.events
+    }
+}
+
+impl Content {
+    fn first(&self) -> Option<&Arc<Published>> {
+        self.batches.front()?.events.get(self.taken)
+    }
+
+    /// Drops everything. Later events are refused.
+    fn close(&mut self) {
+        *self = Self {
+            overflowed: true,
+            ..Self::default()
+        };
+    }
+}
+
+impl Queue {
+    pub(super) fn new(bytes_max: usize, thread_waker: Option<Arc<ThreadWaker>>) -> Self {
+        Self {
+            bytes_max,
+            content: Mutex::default(),
+            has_new: AtomicBool::new(false),
+            waiter: AtomicWaker::new(),
+            thread_waker,
+        }
+    }
+
+    /// Appends the wanted events, or closes the queue if they do not fit. Does not wake the subscriber.
+    pub(super) fn push(&self, publication: &Publication) -> Pushed {
+        let mut content = self.lock();
+        let batch = match content.wanted {
+            Wanted::Everything => &publication.everything,
+            Wanted::Switches => &publication.switches,
+        };
+        if !batch.events.is_empty() {
+            self.has_new.store(true, Ordering::Relaxed);
+            content.bytes += batch.bytes;
+            if content.bytes > self.bytes_max {
+                content.close();
+                return Pushed::Overflowed;
+            }
+            content.batches.push_back(batch.clone());
+        }
+        Pushed::Queued(content.batches.len())
+    }
+
+    /// Number of batches that were not taken as a whole.
+    pub(super) fn batches(&self) -> usize {
+        self.lock().batches.len()
+    }
+
+    /// Closes the queue as if it were full. Does not wake the subscriber.
+    pub(super) fn close(&self) {
+        self.lock().close();
+        self.has_new.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes the next event, if it belongs to a state of at most the revision `up_to`.
+    pub(super) fn pop(&self, up_to: Revision) -> Option<Arc<Published>> {
+        let mut content = self.lock();
+        let event = content.first().filter(|event| belongs(event, up_to))?.clone();
+        content.bytes -= weight(&event);
+        content.taken += 1;
+        if content.first().is_none() {
+            content.batches.pop_front();
+            content.taken = 0;
+            if content.batches.is_empty() && content.batches.capacity() > KEEP_BATCHES {
+                content.batches = VecDeque::new();
+            }
+        }
+        Some(event)
+    }
+
+    /// Whether [`Self::pop`] would return an event, or the queue is closed.
+    pub(super) fn is_ready(&self, up_to: Revision) -> bool {
+        let content = self.lock();
+        content.overflowed || content.first().is_some_and(|event| belongs(event, up_to))
+    }
+
+    pub(super) fn overflowed(&self) -> bool {
+        self.lock().overflowed
+    }
+
+    /// Sets which events are appended from now on.
+    pub(super) fn want(&self, wanted: Wanted) {
+        self.lock().wanted = wanted;
+    }
+
+    /// Wakes the subscriber if there are new events, directly or through its thread.
+    pub(super) fn notify(&self) {
+        match &self.thread_waker {
+            None => self.wake(),
+            Some(waker) if self.has_new.load(Ordering::Relaxed) => waker.notify(),
+            Some(_) => {}
+        }
+    }
+
+    /// Wakes the subscriber if there are new events.
+    pub(super) fn wake(&self) {
+        if self.has_new.swap(false, Ordering::Relaxed) {
+            self.waiter.wake();
+        }
+    }
+
+    /// Registers the task to wake. Check the queue after this call, because earlier events do not wake the task.
+    pub(super) fn register_waiter(&self, waiter: &Waker) {
+        self.waiter.register(waiter);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Content> {
+        lock(&self.content)
+    }
+}
+
+fn belongs(event: &Published, up_to: Revision) -> bool {
+    event.revision.is_none_or(|revision| revision <= up_to)
+}
+
+fn weight(event: &Published) -> usize {
+    EVENT_BYTES + event.channel.len() + event.payload.len()
+}

@@ -1,0 +1,129 @@
+//! The leader as its conversations see it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use cfgserver_failover::planner::Order;
+use cfgserver_io::lock;
+use cfgserver_io::testing::fail_points::{self, FailPoint};
+use cfgserver_leader::conversations::{FormerClients, LeaderContext, OrderLinks};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::rollout::KnownSettings;
+use cfgserver_model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
+use cfgserver_redis_cluster::KnownClusters;
+use cfgserver_state::keepers::Keepers;
+use cfgserver_state::proxies::Registry;
+use cfgserver_state::{Command, State};
+use futures_util::future::BoxFuture;
+
+use crate::leader::Shared;
+
+impl LeaderContext for Shared {
+    fn node(&self) -> NodeId {
+        self.node
+    }
+
+    fn term(&self) -> Option<Term> {
+        let leading = *self.proposals.leadership().borrow();
+        leading.me.then_some(leading.term)
+    }
+
+    fn holds_lease(&self) -> bool {
+        self.proposals.holds_lease()
+    }
+
+    fn state(&self) -> Arc<State> {
+        self.board.state()
+    }
+
+    fn sightings(&self) -> &dyn Sightings {
+        self.board.as_ref()
+    }
+
+    fn seen(&self, group: GroupId) -> BTreeMap<Address, Sighting> {
+        self.board.sightings(group)
+    }
+
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        lock(&self.board.registry)
+    }
+
+    fn redis_settings(&self) -> MutexGuard<'_, KnownSettings> {
+        lock(&self.board.redis_settings)
+    }
+
+    fn keepers(&self) -> MutexGuard<'_, Keepers> {
+        lock(&self.board.keepers)
+    }
+
+    fn former_clients(&self) -> MutexGuard<'_, FormerClients> {
+        lock(&self.former_clients)
+    }
+
+    fn redis_clusters(&self) -> MutexGuard<'_, KnownClusters> {
+        lock(&self.board.redis_clusters)
+    }
+
+    fn orders(&self) -> &AtomicUsize {
+        &self.orders
+    }
+
+    fn now(&self) -> Instant {
+        self.clock.now()
+    }
+
+    fn times(&self) -> Times {
+        self.clock.times()
+    }
+
+    fn sleep(&self, time: Duration) -> BoxFuture<'static, ()> {
+        Box::pin(tokio::time::sleep(time))
+    }
+
+    fn links(&self) -> &dyn OrderLinks {
+        self.links.as_ref()
+    }
+
+    fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> {
+        self.names.resolve(host, limit)
+    }
+
+    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+        self.proposals.propose(command, by)
+    }
+
+    fn request_info(&self, group: GroupId) {
+        self.board.request_info(group);
+    }
+
+    fn mark_dirty(&self, group: GroupId) {
+        self.board.mark_dirty(group);
+    }
+
+    fn order_leaves(&self, order: &Order) {
+        if let Some((before, _)) = points(order) {
+            fail_points::here(before);
+        }
+    }
+
+    fn order_carried_out(&self, order: &Order) {
+        if let Some((_, after)) = points(order) {
+            self.stop_at(after);
+        }
+    }
+}
+
+/// The stop points before and after an order.
+fn points(order: &Order) -> Option<(FailPoint, FailPoint)> {
+    match order {
+        Order::Promote => Some((FailPoint::BeforePromote, FailPoint::AfterPromote)),
+        Order::Follow { .. } => Some((FailPoint::BeforeFollow, FailPoint::AfterFollow)),
+        Order::Pause { .. } => Some((FailPoint::BeforePause, FailPoint::AfterPause)),
+        Order::StepDown { .. } | Order::Yield { .. } => Some((FailPoint::BeforeStepDown, FailPoint::AfterStepDown)),
+        Order::TakeBack => Some((FailPoint::BeforeTakeBack, FailPoint::AfterTakeBack)),
+        Order::Hold | Order::Unpause => None,
+    }
+}

@@ -1,0 +1,38 @@
+//! CFG EXPLAIN on the leader: what it knows of a group, looked at as the next plan would.
+
+use cfgserver_failover::planner::{Scene, Voices};
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::Group;
+
+use crate::leader::leadership::Leader;
+use crate::leader::operator_requests::Reply;
+
+impl Leader {
+    pub(super) fn explain(&self, group: &Group, reply: Reply) {
+        if !self.shared.proposals.holds_lease() {
+            return reply.send(Err(WriteError::NoLeader));
+        }
+        let (now, key) = (self.shared.now(), group.vote_key());
+        let state = self.shared.board.state();
+        let (tally, voices) = {
+            let mut votes = self.shared.votes();
+            let votes = votes.of(self.term);
+            let voice = |node| (node, votes.judgement(node, &key, now));
+            let voices: Voices = state.electorate().map(voice).collect();
+            (votes.tally(&key, state.electorate(), now), voices)
+        };
+        let scene = Scene {
+            group,
+            sightings: &self.shared.board.sightings(group.id),
+            tally: &tally,
+            elsewhere: state.as_ref(),
+            node: self.shared.node,
+            times: state.times(self.shared.clock.times()),
+        };
+        let mut lines = self.engine.explain(&scene, &voices, now);
+        if state.only_watches() {
+            lines.insert(0, format!("this cluster {}", state.header().standing));
+        }
+        reply.send(Ok(WriteReply::Told(lines)));
+    }
+}

@@ -1,0 +1,18 @@
+//! Takes what keepers report, and lists them.
+
+use cfgserver_io::lock;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_state::keepers::KeeperRequest;
+
+use crate::leader::Shared;
+
+pub(super) fn answer(shared: &Shared, request: KeeperRequest) -> Result<WriteReply, WriteError> {
+    let (mut keepers, now) = (lock(&shared.board.keepers), shared.now());
+    match request {
+        KeeperRequest::Report(report) => {
+            keepers.take(*report, now);
+            Ok(WriteReply::Accepted)
+        }
+        KeeperRequest::List => WriteReply::document(&keepers.list(now)),
+    }
+}

@@ -1,0 +1,235 @@
+//! One leadership, from its first moment to its last: the loop that feeds the engine.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_failover::planner::Scene;
+use cfgserver_io::{lock, watch};
+use cfgserver_leader::conversations::{JobDone, KeptScan, LeaderSees, OrderConnection};
+use cfgserver_leader::leadership::{ConnectionId, LeaderEngine};
+use cfgserver_leader::messages::WriteError;
+use cfgserver_model::{GroupId, NodeId, Term};
+use cfgserver_raft::consensus::Leadership;
+use cfgserver_state::sentinel;
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::sync::mpsc;
+
+use crate::leader::act::{Cleaned, Looked, Proposed, Visited};
+use crate::leader::operator_requests::{OperatorRequest, Reply, Wanted};
+use crate::leader::{Shared, plan_log};
+
+/// How long leadership may take to leave after it was handed over.
+const LEAVE_LIMIT: Duration = Duration::from_secs(2);
+
+/// How long a hand-over waits for requests that delete keys: a failover may need it.
+const CLEANING_LIMIT: Duration = Duration::from_millis(200);
+
+/// A node's leadership of one term.
+pub(super) struct Leader {
+    pub(super) shared: Arc<Shared>,
+    pub(super) term: Term,
+    pub(super) engine: LeaderEngine<Reply>,
+    /// The warnings that were logged and still hold.
+    warned: BTreeMap<GroupId, Vec<String>>,
+    /// Order connections on which no job is under way.
+    pub(super) idle: BTreeMap<ConnectionId, Box<dyn OrderConnection>>,
+    /// The others, each with its job.
+    pub(super) jobs: FuturesUnordered<BoxFuture<'static, JobDone>>,
+    pub(super) proposals: FuturesUnordered<BoxFuture<'static, Proposed>>,
+    /// Host names that are being resolved.
+    pub(super) lookups: FuturesUnordered<BoxFuture<'static, Looked>>,
+    /// Visits to instances that are no members.
+    pub(super) visits: FuturesUnordered<BoxFuture<'static, Visited>>,
+    /// Parts of the keys of split groups that are being looked through.
+    pub(super) cleaning: FuturesUnordered<BoxFuture<'static, Cleaned>>,
+    /// The connections for the next parts.
+    pub(super) cleaners: BTreeMap<GroupId, KeptScan>,
+}
+
+impl Leader {
+    pub(super) fn new(shared: Arc<Shared>, term: Term) -> Self {
+        Self {
+            term,
+            engine: LeaderEngine::new(shared.now()),
+            warned: BTreeMap::new(),
+            idle: BTreeMap::new(),
+            jobs: FuturesUnordered::new(),
+            proposals: FuturesUnordered::new(),
+            lookups: FuturesUnordered::new(),
+            visits: FuturesUnordered::new(),
+            cleaning: FuturesUnordered::new(),
+            cleaners: BTreeMap::new(),
+            shared,
+        }
+    }
+
+    /// Leads until leadership ends.
+    pub(super) async fn lead(
+        mut self,
+        leadership: &mut watch::Receiver<Leadership>,
+        asked: &mut mpsc::Receiver<OperatorRequest>,
+    ) {
+        tracing::info!(target: "cfgserver::control", term = self.term, "leading");
+        let mut revision = self.shared.board.watch_revision();
+        while self.still_leads(leadership) {
+            self.plan_due();
+            if let Some(to) = self.engine.hand_over(self.shared.now()) {
+                self.hand_over(to, leadership).await;
+                continue;
+            }
+            let wake_at = self.engine.wake_at(self.shared.now());
+            let clock = self.shared.clock;
+            let board = self.shared.board.clone();
+            tokio::select! {
+                biased;
+                changed = leadership.changed() => if changed.is_err() { break },
+                changed = revision.changed() => match changed {
+                    Ok(()) => self.engine.log_moved(board.state().revision()),
+                    Err(_) => break,
+                },
+                request = asked.recv() => match request {
+                    Some(request) => self.asked(request),
+                    None => break,
+                },
+                Some(done) = self.jobs.next() => self.job_done(done),
+                Some(proposed) = self.proposals.next() => self.proposed(proposed),
+                Some(looked) = self.lookups.next() => self.looked(looked),
+                Some(visited) = self.visits.next() => self.visited(visited),
+                Some(done) = self.cleaning.next() => self.cleaned(done),
+                () = board.dirty_notified() => {}
+                () = clock.sleep_until(wake_at) => {}
+            }
+            self.drain();
+            self.act();
+        }
+        self.leave();
+    }
+
+    fn still_leads(&self, leadership: &mut watch::Receiver<Leadership>) -> bool {
+        let now = *leadership.borrow_and_update();
+        now.me && now.term == self.term
+    }
+
+    /// Takes what has come meanwhile, so that a burst is planned as one.
+    fn drain(&mut self) {
+        while let Some(Some(done)) = self.jobs.next().now_or_never() {
+            self.job_done(done);
+        }
+        while let Some(Some(proposed)) = self.proposals.next().now_or_never() {
+            self.proposed(proposed);
+        }
+        while let Some(Some(looked)) = self.lookups.next().now_or_never() {
+            self.looked(looked);
+        }
+    }
+
+    fn plan_due(&mut self) {
+        let (state, now) = (self.shared.board.state(), self.shared.now());
+        self.engine.mark(self.shared.board.take_dirty());
+        self.plan_work();
+        let due = self.engine.due(&state, self.shared.votes().of(self.term), now);
+        for id in due {
+            self.plan(id);
+        }
+        self.act();
+    }
+
+    fn plan(&mut self, id: GroupId) {
+        let Shared { board, clock, node, .. } = &*self.shared;
+        let (state, now) = (board.state(), clock.now());
+        let Some(group) = self.engine.ready(id, &state, now) else {
+            if state.group(id).is_none() {
+                self.warned.remove(&id);
+            }
+            return;
+        };
+        let tally = self
+            .shared
+            .votes()
+            .of(self.term)
+            .tally(&group.vote_key(), state.electorate(), now);
+        let scene = Scene {
+            group: &group,
+            sightings: &board.sightings(id),
+            tally: &tally,
+            elsewhere: state.as_ref(),
+            node: *node,
+            times: state.times(clock.times()),
+        };
+        let warned = self.warned.entry(id).or_default();
+        self.engine.plan(&group, &scene, now, |planned| {
+            plan_log::maintenance(&scene, planned);
+            let warnings = sentinel::warnings(&group, state.electorate().count(), board.as_ref());
+            plan_log::warnings(&group, warned, warnings);
+            plan_log::plan(&scene, planned);
+        });
+    }
+
+    fn plan_work(&mut self) {
+        let state = self.shared.board.state();
+        if state.splits().next().is_none() {
+            self.cleaners.clear();
+        }
+        let seen = LeaderSees::new(self.shared.as_ref(), self.term, &state);
+        let times = state.times(self.shared.clock.times());
+        if self.engine.plan_work(&state, &seen, times, seen.now) {
+            *lock(&self.shared.planned) = self.engine.planned_status(&state);
+        }
+    }
+
+    fn asked(&mut self, request: OperatorRequest) {
+        let OperatorRequest { name, wanted, reply } = request;
+        let state = self.shared.board.state();
+        let group = state.group_named(name.as_str());
+        match wanted {
+            Wanted::Failover(_) if state.only_watches() => {
+                let why = format!(
+                    "This cluster {}. CFG CHANGES RESUME lets it act",
+                    state.header().standing
+                );
+                self.refuse(reply, WriteError::Refused(why));
+            }
+            Wanted::Failover(options) => self.engine.failover(group.map(|group| group.id), options, reply),
+            Wanted::Explanation => match group {
+                Some(group) => self.explain(group, reply),
+                None => self.refuse(reply, WriteError::NoSuchGroup),
+            },
+            Wanted::NextMove => {
+                if let Some(group) = group {
+                    self.engine.resumed(&state, group.id);
+                }
+            }
+        }
+    }
+
+    /// *Leadership follows reach*. No order is on its way any more.
+    async fn hand_over(&mut self, to: NodeId, leadership: &mut watch::Receiver<Leadership>) {
+        self.idle.clear();
+        self.jobs.clear();
+        self.visits.clear();
+        let replies = async { while self.cleaning.next().await.is_some() {} };
+        _ = tokio::time::timeout(CLEANING_LIMIT, replies).await.is_ok();
+        self.cleaning.clear();
+        self.cleaners.clear();
+        tracing::info!(target: "cfgserver::control", to, "handing leadership to a node that reaches more");
+        match self.shared.proposals.hand_over(to).await {
+            Ok(()) => {
+                let left = leadership.wait_for(|now| !now.me);
+                _ = tokio::time::timeout(LEAVE_LIMIT, left).await.is_ok();
+            }
+            Err(error) => {
+                tracing::warn!(target: "cfgserver::control", to, %error, "leadership was not handed over");
+            }
+        }
+        self.engine.leads_on();
+    }
+
+    fn leave(self) {
+        tracing::info!(target: "cfgserver::control", term = self.term, "no longer leading");
+        for (reply, why) in self.engine.leave() {
+            reply.send(Err(why));
+        }
+    }
+}

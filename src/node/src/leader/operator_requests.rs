@@ -1,0 +1,201 @@
+//! What only a leader can answer: SENTINEL FAILOVER, SENTINEL RESET, and the votes of the nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use cfgserver_failover::detection::{VoteAck, VoteReport};
+use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_io::lock;
+use cfgserver_leader::conversations;
+use cfgserver_leader::fleet::FleetRequest;
+use cfgserver_leader::leadership::Reset;
+use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_leader::rollout::SettingsQuery;
+use cfgserver_model::{By, GroupId, GroupName, NodeId};
+use cfgserver_raft::consensus::{Checking, LeaderApi, Working};
+use cfgserver_redis_cluster::MissingReport;
+use cfgserver_state::Command;
+use cfgserver_state::keepers::KeeperRequest;
+use cfgserver_state::proxies::ProxyRequest;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::leader::queue::Queue;
+use crate::leader::{Shared, keepers, proxies};
+
+/// What operators may have waiting at a leader. They are people: more is a script gone wild, and is refused.
+pub(super) const ASKS_MAX: usize = 1024;
+
+/// What an operator wants of the leader, about one group.
+pub(super) struct OperatorRequest {
+    pub(super) name: GroupName,
+    pub(super) wanted: Wanted,
+    pub(super) reply: Reply,
+}
+
+pub(super) enum Wanted {
+    /// SENTINEL FAILOVER: answered with its first commit.
+    Failover(FailoverOptions),
+    /// CFG EXPLAIN: answered at once.
+    Explanation,
+    /// CFG CHANGES RESUME: the next planned move need not wait.
+    NextMove,
+}
+
+/// The way back to an operator.
+#[derive(Debug)]
+pub(super) struct Reply {
+    sender: oneshot::Sender<Result<WriteReply, WriteError>>,
+    by: By,
+}
+
+impl Reply {
+    /// Who the operator is.
+    pub(super) fn by(&self) -> By {
+        self.by.clone()
+    }
+
+    pub(super) fn send(self, result: Result<WriteReply, WriteError>) {
+        // A client that disconnected needs no answer.
+        _ = self.sender.send(result);
+    }
+}
+
+/// The leader's desk.
+pub(super) struct OperatorRequests {
+    pub(super) shared: Arc<Shared>,
+    pub(super) asks: mpsc::Sender<OperatorRequest>,
+    pub(super) fleets: Queue<FleetRequest>,
+    pub(super) drains: Queue<PlannedRequest>,
+    pub(super) queries: Queue<SettingsQuery>,
+}
+
+impl OperatorRequests {
+    fn ask(&self, name: GroupName, wanted: Wanted, by: By) -> Working {
+        ask(&self.asks, name, wanted, by)
+    }
+}
+
+fn ask(asks: &mpsc::Sender<OperatorRequest>, name: GroupName, wanted: Wanted, by: By) -> Working {
+    let (sender, replied) = oneshot::channel();
+    let reply = Reply { sender, by };
+    let sent = asks.try_send(OperatorRequest { name, wanted, reply });
+    Box::pin(async move {
+        if sent.is_err() {
+            return Err(WriteError::Refused("too many failovers are being asked for".to_owned()));
+        }
+        // Dropped unanswered: leadership was lost with the proposal under way.
+        replied.await.unwrap_or(Err(WriteError::Unknown))
+    })
+}
+
+impl LeaderApi for OperatorRequests {
+    fn failover(&self, name: GroupName, wish: FailoverOptions, by: By) -> Working {
+        if !wish.old_data {
+            return self.ask(name, Wanted::Failover(wish), by);
+        }
+        let (shared, asks) = (self.shared.clone(), self.asks.clone());
+        Box::pin(async move {
+            match conversations::take_back(shared.as_ref(), &name, wish, by.clone()).await {
+                Some(result) => result,
+                None => ask(&asks, name, Wanted::Failover(wish), by).await,
+            }
+        })
+    }
+
+    fn explain(&self, name: GroupName) -> Working {
+        self.ask(name, Wanted::Explanation, None)
+    }
+
+    fn reset(&self, pattern: Vec<u8>, by: By) -> Working {
+        let shared = self.shared.clone();
+        Box::pin(async move { reset(&shared, Reset::new(pattern), by).await })
+    }
+
+    fn monitor(&self, wanted: Monitoring, by: By) -> Working {
+        let shared = self.shared.clone();
+        Box::pin(async move { conversations::monitor(shared.as_ref(), wanted, by).await })
+    }
+
+    fn fleet(&self, request: FleetRequest, by: By) -> Working {
+        self.fleets.ask(request, by)
+    }
+
+    fn planned(&self, request: PlannedRequest, by: By) -> Working {
+        if request == PlannedRequest::Status {
+            let seen = lock(&self.shared.planned).clone();
+            let (board, state) = (&self.shared.board, self.shared.board.state());
+            let status = seen.updated(&state, self.shared.clock.wall());
+            let status = status.with_pictures(&state, &|name| lock(&board.redis_clusters).picture(name));
+            return Box::pin(async move { WriteReply::document(&status) });
+        }
+        if let PlannedRequest::Missing(MissingReport { node, missing }) = request {
+            let mut known = lock(&self.shared.board.redis_clusters);
+            known.witnesses.put(node, missing, self.shared.now());
+            return Box::pin(async { Ok(WriteReply::Accepted) });
+        }
+        self.drains.ask(request, by)
+    }
+
+    fn may_manage(&self, group: GroupName) -> Checking {
+        let shared = self.shared.clone();
+        Box::pin(async move { conversations::check_managers(shared.as_ref(), &group).await })
+    }
+
+    fn may_monitor(&self, command: Command) -> Checking {
+        let shared = self.shared.clone();
+        Box::pin(async move { conversations::check_monitor(shared.as_ref(), &command).await })
+    }
+
+    fn resumed(&self, group: GroupId) {
+        if let Some(group) = self.shared.board.state().group(group) {
+            // No client waits for the reply. Without room for the request, the move is tried again later.
+            drop(self.ask(group.name.clone(), Wanted::NextMove, None));
+        }
+    }
+
+    fn proxies(&self, request: ProxyRequest) -> Working {
+        let answer = proxies::answer(&self.shared, request);
+        Box::pin(async move { answer })
+    }
+
+    fn keepers(&self, request: KeeperRequest) -> Working {
+        let answer = keepers::answer(&self.shared, request);
+        Box::pin(async { answer })
+    }
+
+    fn redis_settings(&self, query: SettingsQuery) -> Working {
+        self.queries.ask(query, None)
+    }
+
+    fn votes(&self, from: NodeId, report: VoteReport) -> VoteAck {
+        let leading = *self.shared.proposals.leadership().borrow();
+        if !leading.me {
+            return VoteAck::NotLeader;
+        }
+        let now = self.shared.now();
+        let (ack, changed) = self.shared.votes().of(leading.term).receive(from, &report, now);
+        for group in changed {
+            self.shared.board.mark_dirty(group);
+        }
+        ack
+    }
+
+    fn orders_under_way(&self) -> usize {
+        self.shared.orders.load(Ordering::SeqCst)
+    }
+}
+
+async fn reset(shared: &Shared, mut reset: Reset, by: By) -> Result<WriteReply, WriteError> {
+    loop {
+        if !shared.proposals.leadership().borrow().me {
+            return Err(WriteError::NoLeader);
+        }
+        let state = shared.board.state();
+        let (times, now) = (state.times(shared.clock.times()), shared.now());
+        let command = reset.plan(&state, |group| shared.board.sightings(group), shared.node, times, now)?;
+        if let Some(result) = Reset::answer(shared.proposals.propose(command, by.clone()).await) {
+            return result;
+        }
+    }
+}

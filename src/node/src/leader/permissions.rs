@@ -1,0 +1,167 @@
+//! Finds out now and then which commands each instance refuses to this node, and which users it has. Runs on every node, because each
+//! shows what is wrong with them in `warning` of SENTINEL MASTER.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_leader::conversations::OrderError;
+use cfgserver_model::{Address, Age, Group, GroupId, InstanceLogin, Instant, Reception, RunId, Sightings as _};
+use cfgserver_state::State;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+
+use crate::leader::Shared;
+
+/// Permissions change rarely, and what is refused shows in the instance's log of denials.
+const EVERY_MS: Age = 300_000;
+/// An instance that refuses to list its users is asked for them again so often: each time it logs a denial.
+const USERS_EVERY_MS: Age = 6 * 3_600_000;
+/// Pause before an instance that could not answer, or lacks users of its primary, is checked again.
+const RETRY_MS: Age = 15_000;
+/// Longest wait for an answer.
+const LIMIT: Duration = Duration::from_millis(1_000);
+/// How many instances are checked at the same time.
+const ASKED_MAX: usize = 8;
+/// Changes of groups are looked at together, so often at most.
+const SCAN_EVERY_MS: Age = 100;
+/// The longest sleep.
+const SLEEP_MS_MAX: Age = 10_000;
+
+/// An instance of a group.
+type Place = (GroupId, Address);
+
+/// What came of asking.
+type Told = (Place, InstanceLogin, Result<Option<Reception>, OrderError>);
+
+/// The instances, and when each is checked next.
+#[derive(Default)]
+struct Rounds {
+    targets: BTreeMap<Place, (InstanceLogin, Instant)>,
+    /// The processes that were checked. One that was started again may lack users that were never saved.
+    processes: BTreeMap<Place, Option<RunId>>,
+    queue: BTreeSet<(Instant, Place)>,
+    /// Instances that refuse to list their users, and when they did.
+    secretive: BTreeMap<Place, Instant>,
+}
+
+impl Rounds {
+    /// Follows the present members of a group. Another process is checked at once, as is an instance with another login, or other names of
+    /// commands.
+    fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<Place> {
+        let members = group.into_iter().flat_map(|group| {
+            let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
+            ours.map(|(address, _)| InstanceLogin::new(*address, &group.config))
+        });
+        let wanted: BTreeMap<Place, InstanceLogin> = members.map(|target| ((id, target.address), target)).collect();
+        let known = self.targets.range((id, Address::MIN)..).map(|(place, _)| place);
+        let known = known.take_while(|(group, _)| *group == id);
+        let gone: Vec<Place> = known.filter(|place| !wanted.contains_key(place)).copied().collect();
+        for place in &gone {
+            if let Some((_, due)) = self.targets.remove(place) {
+                self.queue.remove(&(due, *place));
+            }
+            self.secretive.remove(place);
+            self.processes.remove(place);
+        }
+        for (place, target) in wanted {
+            let process = group.and_then(|group| group.members.get(&place.1)?.run_id.clone());
+            let is_same = self.processes.insert(place, process.clone()) == Some(process);
+            if !is_same || self.targets.get(&place).is_none_or(|(known, _)| *known != target) {
+                self.secretive.remove(&place);
+                self.set(place, target, now);
+            }
+        }
+        gone
+    }
+
+    fn set(&mut self, place: Place, target: InstanceLogin, due: Instant) {
+        if let Some((_, before)) = self.targets.insert(place, (target, due)) {
+            self.queue.remove(&(before, place));
+        }
+        self.queue.insert((due, place));
+    }
+
+    /// Whether an instance is asked for its users now.
+    fn asks_for_users(&self, place: &Place, now: Instant) -> bool {
+        let refused_at = self.secretive.get(place);
+        refused_at.is_none_or(|at| now.since(*at) >= USERS_EVERY_MS)
+    }
+
+    /// The next instance that is due. It is due again if the check has not ended within the usual period.
+    fn take(&mut self, now: Instant) -> Option<(Place, InstanceLogin)> {
+        let (_, place) = self.queue.first().copied().filter(|(due, _)| *due <= now)?;
+        let target = self.targets.get(&place)?.0.clone();
+        self.set(place, target.clone(), now.plus(EVERY_MS));
+        Some((place, target))
+    }
+}
+
+/// Runs until the node stops.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let (board, clock) = (shared.board.clone(), shared.clock);
+    let mut revision = board.watch_revision();
+    let mut rounds = Rounds::default();
+    let mut asked: FuturesUnordered<BoxFuture<'static, Told>> = FuturesUnordered::new();
+    let (mut scanned, mut scan, mut scan_at) = (Arc::<State>::default(), true, Instant::default());
+    loop {
+        let now = clock.now();
+        if scan && scan_at <= now {
+            let state = board.state();
+            for (id, group) in state.groups_changed_since(&scanned) {
+                for (group, address) in rounds.follow(id, group, now) {
+                    board.forget_reception(group, address);
+                }
+            }
+            (scanned, scan, scan_at) = (state, false, now.plus(SCAN_EVERY_MS));
+        }
+        while asked.len() < ASKED_MAX
+            && let Some((place, target)) = rounds.take(now)
+        {
+            let with_logins = rounds.asks_for_users(&place, now);
+            let asking = shared.links.reception(target.clone(), with_logins, LIMIT);
+            asked.push(Box::pin(async move { (place, target, asking.await) }));
+        }
+        let due = rounds
+            .queue
+            .first()
+            .map(|(due, _)| *due)
+            .filter(|_| asked.len() < ASKED_MAX);
+        let wake_at = due.into_iter().chain(scan.then_some(scan_at)).min();
+        let latest = now.plus(SLEEP_MS_MAX);
+        tokio::select! {
+            biased;
+            changed = revision.changed() => match changed {
+                Ok(()) => scan = true,
+                Err(_) => return,
+            },
+            Some(told) = asked.next() => take(&shared, &mut rounds, told),
+            () = clock.sleep_until(wake_at.map_or(latest, |at| at.min(latest))) => {}
+        }
+    }
+}
+
+fn take(shared: &Shared, rounds: &mut Rounds, (place, target, told): Told) {
+    // The instance was removed, or checked with another login.
+    if rounds.targets.get(&place).is_none_or(|(known, _)| *known != target) {
+        return;
+    }
+    match told {
+        Ok(Some(reception)) => {
+            let now = shared.clock.now();
+            if reception.logins.is_some() {
+                rounds.secretive.remove(&place);
+            } else if rounds.asks_for_users(&place, now) {
+                rounds.secretive.insert(place, now);
+            }
+            shared.board.put_reception(place.0, target.clone(), reception);
+            let state = shared.board.state();
+            let lacking = state.group(place.0).map(|group| shared.board.lacking_logins(group));
+            if lacking.is_some_and(|lacking| lacking.contains_key(&place.1)) {
+                rounds.set(place, target, now.plus(RETRY_MS));
+            }
+        }
+        // Earlier results stay. The probe reports why the instance does not answer.
+        Ok(None) | Err(_) => rounds.set(place, target, shared.clock.now().plus(RETRY_MS)),
+    }
+}

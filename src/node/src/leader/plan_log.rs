@@ -1,0 +1,122 @@
+//! Log lines of the leader about its plans, for what no event reports.
+
+use cfgserver_failover::planner::{Action, HeldBack, Purpose, Scene, held_back, select};
+use cfgserver_leader::leadership::PlanContext;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::{FailoverKind, Group, GroupId, Times};
+use cfgserver_state::{Command, Rejection};
+use tracing::{debug, error, info, warn};
+
+/// Logs a proposal after which nothing is promoted. The events report all others.
+pub(super) fn proposal(group: &Group, command: &Command, now: Times) {
+    match command {
+        Command::Outage { votes, replicas, .. } => {
+            let held = held_back(group, now).filter(|_| replicas.is_empty());
+            let why = held.unwrap_or(HeldBack::NoGoodReplica);
+            info!(target: "cfgserver::control", group = %group.name, votes, %why, "primary down, nothing promoted");
+            for (address, reason) in replicas {
+                info!(target: "cfgserver::control", group = %group.name, %address, %reason, "replica passed over");
+            }
+        }
+        Command::Learn { members, .. } => {
+            for (address, member) in members {
+                let known = group.members.get(address).and_then(|known| known.quarantine.as_ref());
+                if let Some(reason) = member.quarantine.as_ref().filter(|why| known != Some(*why)) {
+                    warn!(target: "cfgserver::control", group = %group.name, %address, %reason, "instance gets no orders");
+                }
+            }
+        }
+        Command::UndoFailover { epoch, fault, .. } => {
+            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "coordinated failover is undone");
+        }
+        Command::AbortFailover { epoch, fault, .. } => {
+            info!(target: "cfgserver::control", group = %group.name, %epoch, ?fault, "failover given up");
+        }
+        Command::CountOnce { address, others, .. } => {
+            let others: Vec<String> = others.iter().map(ToString::to_string).collect();
+            let others = others.join(" ");
+            info!(target: "cfgserver::control", group = %group.name, %address, others, "one process at several addresses");
+        }
+        Command::Relocate { groups } => {
+            for (from, to) in groups.iter().flat_map(|relocation| &relocation.moves) {
+                let host = group.hosts.get(from).map(ToString::to_string).unwrap_or_default();
+                match to {
+                    Some(to) => {
+                        info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "found at another address");
+                    }
+                    None => {
+                        info!(target: "cfgserver::control", group = %group.name, host, address = %from, "address taken by another instance");
+                    }
+                }
+            }
+        }
+        Command::Readdress { from, to, .. } => {
+            let host = group.hosts.get(from).map(ToString::to_string).unwrap_or_default();
+            info!(target: "cfgserver::control", group = %group.name, host, %from, %to, "found at another address");
+        }
+        _ => debug!(target: "cfgserver::control", group = %group.name, ?command, "propose"),
+    }
+}
+
+/// What came of a proposal, where no event shows it.
+pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteReply, WriteError>) {
+    match result {
+        Ok(reply) => match reply.rejection() {
+            None => {}
+            Some(Rejection::Moved) => debug!(target: "cfgserver::control", %group, ?command, "the group moved on"),
+            Some(rejection) => {
+                warn!(target: "cfgserver::control", %group, %rejection, ?command, "proposal rejected");
+            }
+        },
+        // Without a majority that is so for every group, ten times a second; the silent nodes are logged.
+        Err(error @ WriteError::NoLeader) => {
+            debug!(target: "cfgserver::control", %group, %error, ?command, "proposal failed");
+        }
+        Err(error) => warn!(target: "cfgserver::control", %group, %error, ?command, "proposal failed"),
+    }
+}
+
+/// Logs once that automatic failover is off while this leader would act.
+pub(super) fn maintenance(scene: &Scene<'_>, planned: &PlanContext<'_>) {
+    if planned.held_back_before.is_none() && planned.memory.held_back_since().is_some() {
+        let automatic = scene.group.config.automatic;
+        info!(
+            target: "cfgserver::control", group = %scene.group.name, failover = %automatic,
+            "automatic failover is off, nothing promoted; SENTINEL FAILOVER is still carried out"
+        );
+    }
+}
+
+/// What an operator should change, each once for as long as it holds.
+pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>) {
+    for warning in now.iter().filter(|warning| !known.contains(warning)) {
+        warn!(target: "cfgserver::control", group = %group.name, warning, "group needs attention");
+    }
+    *known = now;
+}
+
+/// A defect of the planner; and the replicas that a failover which is about to open leaves out, and why.
+pub(super) fn plan(scene: &Scene<'_>, planned: &PlanContext<'_>) {
+    if let Some(defect) = &planned.plan.defect {
+        error!(target: "cfgserver::control", group = %scene.group.name, defect, "please report this");
+    }
+    for action in &planned.plan.actions {
+        let Action::Propose(Command::OpenFailover { kind, candidate, .. }) = action else {
+            continue;
+        };
+        let purpose = match kind {
+            FailoverKind::Operator => Purpose::Planned,
+            FailoverKind::Coordinated => Purpose::Coordinated,
+            FailoverKind::Automatic => Purpose::Outage,
+            // Chosen by INFO after a moment that only the planner knows.
+            FailoverKind::Emptied => continue,
+        };
+        for (address, reason) in select(scene, planned.memory, purpose, planned.now).unfit {
+            if address != *candidate {
+                info!(
+                    target: "cfgserver::control", group = %scene.group.name, %address, %reason, "replica passed over"
+                );
+            }
+        }
+    }
+}

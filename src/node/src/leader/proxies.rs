@@ -1,0 +1,42 @@
+//! What nodes and agents ask the leader about proxies. All of it is answered from memory.
+
+use cfgserver_io::lock;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_state::proxies::ProxyRequest;
+use tracing::info;
+
+use crate::leader::Shared;
+
+pub(super) fn answer(shared: &Shared, request: ProxyRequest) -> Result<WriteReply, WriteError> {
+    let leading = *shared.proposals.leadership().borrow();
+    if !leading.me {
+        return Err(WriteError::NoLeader);
+    }
+    let (state, now) = (shared.board.state(), shared.now());
+    let mut registry = lock(&shared.board.registry);
+    let registry = registry.of(leading.term, now);
+    Ok(match request {
+        ProxyRequest::Seen { node, proxies } => {
+            registry.take(node, proxies, &state, now);
+            WriteReply::Accepted
+        }
+        ProxyRequest::News { node } => WriteReply::document(&registry.news(node, &state, now))?,
+        ProxyRequest::Forget { address } => {
+            if !registry.forget(&address, now) {
+                return Err(WriteError::Refused("No such proxy. CFG PROXIES lists them".to_owned()));
+            }
+            info!(target: "cfgserver::control", address, "proxy forgotten");
+            WriteReply::Accepted
+        }
+        ProxyRequest::Restart(report) => {
+            let may_restart = registry.may_restart(&report, &state, now);
+            let word = if may_restart { "go" } else { "wait" };
+            WriteReply::Told(vec![word.to_owned()])
+        }
+        ProxyRequest::List { pool } => {
+            let rows = registry.list(pool.as_ref(), &state, now);
+            let lines = rows.iter().map(serde_json::to_string).collect::<Result<_, _>>();
+            WriteReply::Told(lines.map_err(|error| WriteError::Refused(error.to_string()))?)
+        }
+    })
+}

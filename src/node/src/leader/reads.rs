@@ -1,0 +1,55 @@
+//! Commits which replicas may serve reads of pools, while this node leads. A task of its own: a large fleet must not hold up
+//! failovers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_leader::conversations::LeaderContext;
+use cfgserver_leader::leadership::ReadWatch;
+use cfgserver_state::Command;
+use tracing::{info, warn};
+
+use crate::leader::Shared;
+use crate::leader::services::next_term;
+
+/// All changes of this time are one entry of the log.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Runs until the node stops.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let mut leadership = shared.proposals.leadership();
+    while let Some(term) = next_term(&mut leadership).await {
+        let mut watch = ReadWatch::default();
+        while shared.term() == Some(term) {
+            look(&shared, &mut watch).await;
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+async fn look(shared: &Shared, watch: &mut ReadWatch) {
+    let state = shared.board.state();
+    let mut pools = BTreeMap::new();
+    for pool in state.pools().filter(|pool| pool.config.reads.read_replicas) {
+        let (wall, now) = (shared.clock.times().wall, shared.now());
+        let changes = watch.look(&state, pool, |group| shared.board.sightings(group), wall, now);
+        for (group, replicas) in &changes {
+            let replicas: Vec<String> = replicas.iter().map(ToString::to_string).collect();
+            info!(
+                target: "cfgserver::control", pool = %pool.name, %group, replicas = replicas.join(","),
+                "other replicas serve reads"
+            );
+        }
+        if !changes.is_empty() {
+            pools.insert(pool.name.clone(), changes);
+        }
+        tokio::task::yield_now().await;
+    }
+    if pools.is_empty() || !shared.proposals.holds_lease() {
+        return;
+    }
+    if let Err(error) = shared.proposals.propose(Command::SetReadable { pools }, None).await {
+        warn!(target: "cfgserver::control", %error, "replicas for reads not committed yet");
+    }
+}

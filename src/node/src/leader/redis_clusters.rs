@@ -1,0 +1,53 @@
+//! The tasks that watch Redis Clusters, one for each. They run on every node; on the leader they also take the next steps.
+//!
+//! What does not live here: the questions and the steps (`cfgserver_leader::conversations::redis_clusters`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cfgserver_leader::conversations::ClusterWatch;
+use cfgserver_model::RedisClusterName;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::Shared;
+
+/// Runs until the node stops.
+pub(super) async fn run(shared: Arc<Shared>) {
+    let mut revision = shared.board.watch_revision();
+    let (mut names, mut watches) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        for cluster in shared.board.state().redis_clusters() {
+            if names.insert(cluster.name.clone()) {
+                watches.push(watch(&shared, cluster.name.clone()));
+            }
+        }
+        tokio::select! {
+            biased;
+            changed = revision.changed() => if changed.is_err() { return },
+            Some(gone) = watches.next() => {
+                names.remove(&gone);
+            }
+        }
+    }
+}
+
+/// Watches one Redis Cluster until it is gone from the state, and returns its name.
+async fn watch(shared: &Shared, name: RedisClusterName) -> RedisClusterName {
+    let mut watch = ClusterWatch::new(name.clone());
+    let mut revision = shared.board.watch_revision();
+    let mut leadership = shared.proposals.leadership();
+    while let Some(pause) = watch.turn(shared).await {
+        let until = shared.now().plus(pause.as_millis() as u64);
+        let mut is_over = false;
+        while !is_over && !watch.is_concerned(&shared.board.state()) {
+            is_over = tokio::select! {
+                biased;
+                Ok(()) = revision.changed() => false,
+                Ok(()) = leadership.changed() => true,
+                () = shared.clock.sleep_until(until) => true,
+            };
+        }
+    }
+    name
+}

@@ -1,0 +1,117 @@
+//! The tasks in which the leader has its longer conversations: none of them may hold up a failover.
+//!
+//! What does not live here: the conversations (`cfgserver_leader::conversations`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::watch;
+use cfgserver_leader::conversations::{self, LeaderContext, StandingLooks};
+use cfgserver_leader::fleet::FleetRequest;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_leader::rollout::SettingsQuery;
+use cfgserver_model::Term;
+use cfgserver_raft::consensus::Leadership;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::leader::Shared;
+use crate::leader::queue::{Asked, WAITING_MAX};
+
+/// How often former primaries are asked for their clients.
+const CLIENTS_EVERY: Duration = Duration::from_millis(500);
+
+/// Carries out requests about planned work, one after the other.
+pub(super) async fn plan_work(shared: Arc<Shared>, mut asked: mpsc::Receiver<Asked<PlannedRequest>>) {
+    while let Some(Asked { request, by, reply }) = asked.recv().await {
+        // A client that disconnected needs no answer.
+        _ = reply.send(conversations::plan_work(shared.as_ref(), &request, by).await);
+    }
+}
+
+/// Carries out `CFG PLAN` and `CFG APPLY`, one after the other.
+pub(super) async fn apply_fleets(shared: Arc<Shared>, mut asked: mpsc::Receiver<Asked<FleetRequest>>) {
+    while let Some(Asked { request, by, reply }) = asked.recv().await {
+        _ = reply.send(conversations::apply_fleet(shared.as_ref(), &request, by).await);
+    }
+}
+
+pub(super) async fn watch_former_clients(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(CLIENTS_EVERY).await;
+        conversations::look_at_former_clients(shared.as_ref()).await;
+    }
+}
+
+/// Looks for nodes of other clusters while this one may not act yet.
+pub(super) async fn watch_others(shared: Arc<Shared>) {
+    let mut leadership = shared.proposals.leadership();
+    let mut revision = shared.board.watch_revision();
+    let mut looks = StandingLooks::default();
+    loop {
+        leadership.borrow_and_update();
+        if let Some(pause) = conversations::look_for_others(shared.as_ref(), &mut looks).await {
+            tokio::time::sleep(pause).await;
+            continue;
+        }
+        looks = StandingLooks::default();
+        tokio::select! {
+            changed = leadership.changed() => if changed.is_err() { return },
+            changed = revision.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+pub(super) async fn roll_out(shared: Arc<Shared>) {
+    let mut leadership = shared.proposals.leadership();
+    while let Some(term) = next_term(&mut leadership).await {
+        conversations::roll_out(shared.as_ref(), term).await;
+    }
+}
+
+pub(super) async fn watch_keepers(shared: Arc<Shared>) {
+    let mut leadership = shared.proposals.leadership();
+    while let Some(term) = next_term(&mut leadership).await {
+        conversations::watch_keepers(shared.as_ref(), term).await;
+    }
+}
+
+/// Waits until this node leads; `None` if it ends.
+pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> Option<Term> {
+    loop {
+        let leading = *leadership.borrow_and_update();
+        if leading.me {
+            return Some(leading.term);
+        }
+        leadership.changed().await.ok()?;
+    }
+}
+
+/// Answers questions about settings. Only one at a time asks all instances, and the others do not wait for it.
+pub(super) async fn answer_queries(shared: Arc<Shared>, mut asked: mpsc::Receiver<Asked<SettingsQuery>>) {
+    let shared = &shared;
+    let (surveys, mut wanted) = mpsc::channel::<(String, oneshot::Sender<_>)>(WAITING_MAX);
+    let answer = async move {
+        while let Some(Asked { request, reply, .. }) = asked.recv().await {
+            let result = match request {
+                _ if shared.term().is_none() => Err(WriteError::NoLeader),
+                SettingsQuery::Rollout => WriteReply::document(&conversations::report_settings(shared.as_ref())),
+                SettingsQuery::Config { pattern } => {
+                    _ = surveys.send((pattern, reply)).await;
+                    continue;
+                }
+            };
+            _ = reply.send(result);
+        }
+    };
+    let ask_all = async move {
+        while let Some((pattern, reply)) = wanted.recv().await {
+            // Its client may have given up.
+            if !reply.is_closed() {
+                let survey = conversations::survey_settings(shared.as_ref(), &pattern).await;
+                _ = reply.send(WriteReply::document(&survey));
+            }
+        }
+    };
+    tokio::join!(answer, ask_all);
+}

@@ -1,0 +1,200 @@
+//! The real things behind the control's traits.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::tls::Tls;
+use cfgserver_io::{net, watch};
+use cfgserver_leader::conversations::{
+    InstanceConnection, Leaver, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
+};
+use cfgserver_leader::fleet::SeenSentinels;
+use cfgserver_leader::leadership::Others;
+use cfgserver_leader::messages::{WriteError, WriteReply};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{By, HostName, InstanceLogin, LossCount, MyId, NodeId, OwnCluster, Reception, SavedWrites, Term};
+use cfgserver_raft::consensus::{Handle, Leadership};
+use cfgserver_redis::{
+    ConnectionLender, LeaderName, Link, OrderLink, QuestionLink, SettingsLink, Target, find_others, find_sentinels,
+    reception,
+};
+use cfgserver_state::Command;
+use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
+use tracing::info;
+
+use crate::board::Board;
+use crate::leader::{Names, Proposals, own_writes};
+
+impl Proposals for Handle {
+    fn propose(&self, command: Command, by: By) -> BoxFuture<'static, Result<WriteReply, WriteError>> {
+        let handle = self.clone();
+        Box::pin(async move { handle.propose_by(command, by).await })
+    }
+
+    fn holds_lease(&self) -> bool {
+        Self::holds_lease(self)
+    }
+
+    fn leadership(&self) -> watch::Receiver<Leadership> {
+        Self::leadership(self)
+    }
+
+    fn hand_over(&self, to: NodeId) -> BoxFuture<'static, Result<(), WriteError>> {
+        let handle = self.clone();
+        Box::pin(async move { Self::hand_over(&handle, Some(to)).await })
+    }
+}
+
+/// The machine's own resolver.
+pub struct Resolver;
+
+impl Names for Resolver {
+    fn resolve(&self, host: &HostName, limit: Duration) -> BoxFuture<'static, Result<Vec<IpAddr>, String>> {
+        let host = host.as_str().to_owned();
+        Box::pin(async move {
+            let mut ips = net::resolve(host, limit).await.map_err(|error| error.to_string())?;
+            ips.iter_mut().for_each(|ip| *ip = ip.to_canonical());
+            ips.sort_by_key(IpAddr::is_ipv6);
+            ips.dedup();
+            Ok(ips)
+        })
+    }
+}
+
+/// Links to real instances.
+pub struct RedisLinks {
+    node: MyId,
+    lender: Arc<ConnectionLender>,
+    tls: Tls,
+    /// Knows the cluster.
+    board: Option<Arc<Board>>,
+    /// Turns to read what former primaries have alone.
+    readers: Arc<Semaphore>,
+}
+
+impl RedisLinks {
+    /// Links that are named after this node, with its certificates. Where no new ones are let in they are borrowed.
+    pub fn new(node: MyId, lender: Arc<ConnectionLender>, tls: Tls) -> Self {
+        Self {
+            node,
+            lender,
+            tls,
+            board: None,
+            readers: Arc::new(Semaphore::new(own_writes::READERS)),
+        }
+    }
+
+    /// The same for a node of a cluster, whose links name that.
+    #[must_use]
+    pub fn of_cluster(self, board: Arc<Board>) -> Self {
+        let board = Some(board);
+        Self { board, ..self }
+    }
+
+    fn cluster(&self) -> OwnCluster {
+        let state = self.board.as_ref().map(|board| board.state());
+        state.map(|state| state.own_cluster()).unwrap_or_default()
+    }
+
+    /// A target with the certificates of this node, and the name of a connection of its leader there.
+    fn named(&self, to: InstanceLogin, term: Term) -> (Target, LeaderName) {
+        let name = LeaderName {
+            node: self.node.clone(),
+            term,
+            instance: to.address,
+            cluster: self.cluster(),
+        };
+        (self.target(to), name)
+    }
+
+    fn target(&self, to: InstanceLogin) -> Target {
+        Target::from(to).with_tls(&self.tls)
+    }
+}
+
+type Opened = Result<Box<dyn OrderConnection>, OrderError>;
+
+impl OrderLinks for RedisLinks {
+    fn open(&self, to: InstanceLogin, term: Term, limit: Duration) -> BoxFuture<'static, Opened> {
+        let (target, name) = self.named(to, term);
+        Box::pin(async move { Ok(Box::new(OrderLink::open(&target, name, limit).await?) as Box<_>) })
+    }
+
+    fn borrow(&self, to: InstanceLogin, term: Term, limit: Duration) -> BoxFuture<'static, Opened> {
+        let (target, name) = self.named(to, term);
+        let lender = self.lender.clone();
+        Box::pin(async move {
+            let lent = lender.borrow(target.address, limit).await.ok_or(OrderError::Full)?;
+            info!(target: "cfgserver::control", address = %target.address, "it takes no more clients: the probe lends its connection");
+            Ok(Box::new(OrderLink::open_on(lent, &target, name, limit).await?) as Box<_>)
+        })
+    }
+
+    fn open_beside(
+        &self,
+        to: InstanceLogin,
+        term: Term,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
+        let (target, name) = self.named(to, term);
+        Box::pin(async move { Ok(Box::new(SettingsLink::open(&target, &name, limit).await?) as Box<_>) })
+    }
+
+    fn ask(
+        &self,
+        to: InstanceLogin,
+        requests: Vec<Request>,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
+        let target = self.target(to);
+        Box::pin(async move {
+            let mut link = Link::connect(&target, limit).await?;
+            Ok(link.call(&requests, limit).await?)
+        })
+    }
+
+    fn open_for_questions(
+        &self,
+        to: InstanceLogin,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn QuestionConnection>, OrderError>> {
+        let (name, target) = (self.cluster().side.probe_name(&self.node), self.target(to));
+        Box::pin(async move { Ok(Box::new(QuestionLink::open(&target, &name, limit).await?) as Box<_>) })
+    }
+
+    fn others(&self, to: InstanceLogin, limit: Duration) -> BoxFuture<'static, Result<Others, OrderError>> {
+        let (own, target) = (self.cluster(), self.target(to));
+        Box::pin(async move { find_others(&target, &own, limit).await })
+    }
+
+    fn sentinels(&self, to: InstanceLogin, limit: Duration) -> BoxFuture<'static, Result<SeenSentinels, OrderError>> {
+        let target = self.target(to);
+        Box::pin(async move { Ok(find_sentinels(&target, limit).await?) })
+    }
+
+    fn reception(
+        &self,
+        to: InstanceLogin,
+        with_logins: bool,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Option<Reception>, OrderError>> {
+        let target = self.target(to);
+        Box::pin(async move { Ok(reception(&target, with_logins, limit).await?) })
+    }
+
+    fn own_writes(&self, leaver: Leaver) -> BoxFuture<'static, (Result<LossCount, String>, Option<SavedWrites>)> {
+        let (target, primary) = (self.target(leaver.login.clone()), self.target(leaver.primary.clone()));
+        let (readers, folder) = (
+            self.readers.clone(),
+            self.board.as_ref().and_then(|board| board.lost_writes().cloned()),
+        );
+        let node = self.board.as_ref().map_or(0, |board| board.status().id);
+        Box::pin(async move {
+            // Without a turn it is tried all the same.
+            let _turn = tokio::time::timeout(own_writes::TURN_LIMIT, readers.acquire()).await;
+            own_writes::read(leaver, target, primary, folder.as_ref(), node).await
+        })
+    }
+}

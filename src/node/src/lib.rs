@@ -1,0 +1,38 @@
+//! One running node: its services, their start and their stop.
+//!
+//! ```text
+//! server          client connections            probe          watches Redis instances
+//! leader          carries out plans, on the     events         fan-out to subscribers
+//!                 leader only                   script_runner  runs the operators' scripts
+//! ```
+//!
+//! The services never import each other: they meet through [`board`] and [`events`], and `start` puts them together.
+//!
+//! This crate connects the pure crates to sockets and timers. It must not make decisions of its own: the simulators
+//! would not see them.
+
+pub mod board;
+mod config;
+mod directory_file;
+pub mod events;
+pub mod leader;
+mod lost_writes;
+#[cfg(feature = "rocksdb")]
+pub mod open_files;
+#[cfg(feature = "rocksdb")]
+pub mod password_reset;
+pub mod ports;
+pub mod probe;
+mod protection;
+mod proxies;
+pub mod script_runner;
+pub mod server;
+mod start;
+mod status;
+mod wiring;
+mod witness;
+
+pub use config::{Founding, Limits, Protection, ReadPolicy, RunScripts, ServeConfig, TlsConfig};
+pub use lost_writes::LostWritesFolder;
+pub use ports::Ports;
+pub use start::{Node, NodeParts};

@@ -1,0 +1,232 @@
+//! The writes that switches have lost, as files: `--lost-writes-dir`.
+//!
+//! They may have passwords and personal data, so only the user of the node can read them. When all files together exceed their
+//! limit, the oldest ones go.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use cfgserver_model::{Address, Fork, Group};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+/// Parts that may wait for the disk. Whoever reads the writes then waits, too, for a second at most.
+const WAITING_MAX: usize = 16;
+const ENDING: &str = ".resp";
+const UNFINISHED: &str = ".part";
+/// Letters of the name of a group in the name of a file.
+const NAME_MAX: usize = 100;
+
+/// The folder for lost writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostWritesFolder {
+    pub path: PathBuf,
+    /// Size of all files together.
+    pub bytes_max: u64,
+}
+
+/// A file that is being written.
+pub(super) struct Saving {
+    pub(super) file: String,
+    /// Takes the commands.
+    pub(super) parts: mpsc::Sender<Bytes>,
+    written: JoinHandle<io::Result<bool>>,
+}
+
+impl LostWritesFolder {
+    /// Makes the folder if it is missing, and checks that this node can write there.
+    pub fn prepare(&self) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;
+        let probe = self.path.join(format!("probe{UNFINISHED}"));
+        create(&probe)?;
+        fs::remove_file(probe)
+    }
+
+    /// Begins a file for what `address` has written from the fork on. The same writes get the same name.
+    pub(super) fn save(&self, group: &Group, address: Address, fork: &Fork) -> Saving {
+        let letter = |letter: char| {
+            if letter.is_ascii_alphanumeric() || letter == '-' {
+                letter
+            } else {
+                '_'
+            }
+        };
+        let name: String = group.name.as_str().chars().take(NAME_MAX).map(letter).collect();
+        let (ip, port) = (address.ip.to_string().replace(':', "_"), address.port);
+        let file = format!("{name}.{}.{ip}-{port}.{}{ENDING}", group.id.0, fork.first);
+        let (parts, waiting) = mpsc::channel(WAITING_MAX);
+        let (folder, name) = (self.clone(), file.clone());
+        let written = tokio::task::spawn_blocking(move || folder.write(&name, waiting));
+        Saving { file, parts, written }
+    }
+
+    /// Writes what comes until an empty part ends it. False: nothing came.
+    fn write(&self, name: &str, mut parts: mpsc::Receiver<Bytes>) -> io::Result<bool> {
+        let Some(first) = parts.blocking_recv().filter(|part| !part.is_empty()) else {
+            return Ok(false);
+        };
+        let unfinished = self.path.join(format!("{name}{UNFINISHED}"));
+        let written = self.write_all(&unfinished, first, &mut parts);
+        let done = written.and_then(|()| fs::rename(&unfinished, self.path.join(name)));
+        if done.is_err() {
+            _ = fs::remove_file(&unfinished);
+        }
+        done.map(|()| true)
+    }
+
+    fn write_all(&self, path: &Path, first: Bytes, parts: &mut mpsc::Receiver<Bytes>) -> io::Result<()> {
+        let mut file = create(path)?;
+        let (mut size, mut part) = (0, first);
+        while !part.is_empty() {
+            size += part.len() as u64;
+            if size > self.bytes_max {
+                let limit = self.bytes_max;
+                return Err(io::Error::other(format!(
+                    "they are larger than the limit of {limit} bytes"
+                )));
+            }
+            self.make_room(size, path)?;
+            file.write_all(&part)?;
+            let next = parts.blocking_recv();
+            part = next.ok_or_else(|| io::Error::other("they were not all read"))?;
+        }
+        // Not synced: the instance waits, and a power cut on this node as well would have to come within seconds.
+        Ok(())
+    }
+
+    /// Removes the oldest files until one of this size fits beside the others.
+    fn make_room(&self, size: u64, own: &Path) -> io::Result<()> {
+        let mut files: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            let (path, found) = match entry.metadata() {
+                Ok(found) => (entry.path(), found),
+                // Others are saved at the same time: it has its final name now.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(error) => return Err(error),
+            };
+            let is_ours = path
+                .extension()
+                .is_some_and(|ending| ending == &ENDING[1..] || ending == &UNFINISHED[1..]);
+            if is_ours && found.is_file() && path != own {
+                files.push((found.modified()?, found.len(), path));
+            }
+        }
+        files.sort();
+        let mut all = size + files.iter().map(|(_, size, _)| size).sum::<u64>();
+        for (_, size, path) in files {
+            if all <= self.bytes_max {
+                break;
+            }
+            tracing::warn!(target: "cfgserver::control", file = %path.display(), "lost writes removed: the limit of all files is reached");
+            match fs::remove_file(path) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => all -= size,
+            }
+        }
+        Ok(())
+    }
+
+    /// A part of a file, from `offset` on; empty at its end.
+    pub fn read(&self, name: &str, offset: u64, bytes_max: usize) -> io::Result<Vec<u8>> {
+        if name.contains('/') || !name.ends_with(ENDING) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let mut file = File::open(self.path.join(name))?;
+        file.seek(SeekFrom::Start(offset))?;
+        let mut part = Vec::new();
+        file.take(bytes_max as u64).read_to_end(&mut part)?;
+        Ok(part)
+    }
+}
+
+impl Saving {
+    /// Waits until everything is written. `None`: there was nothing.
+    pub(super) async fn finish(self) -> io::Result<Option<String>> {
+        // A writer that has ended has an error to report.
+        _ = self.parts.send(Bytes::new()).await;
+        let written = self.written.await.map_err(io::Error::other)??;
+        Ok(written.then_some(self.file))
+    }
+}
+
+fn create(path: &Path) -> io::Result<File> {
+    OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(path)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn folder(bytes_max: u64) -> (tempfile::TempDir, LostWritesFolder) {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lost");
+        let folder = LostWritesFolder { path, bytes_max };
+        folder.prepare().unwrap();
+        (dir, folder)
+    }
+
+    fn write(folder: &LostWritesFolder, name: &str, parts: &[&'static str]) -> io::Result<bool> {
+        let (sender, receiver) = mpsc::channel(8);
+        for part in parts {
+            sender.try_send(Bytes::from_static(part.as_bytes())).unwrap();
+        }
+        drop(sender);
+        folder.write(name, receiver)
+    }
+
+    #[test]
+    fn writes_that_were_not_all_read_are_not_saved() {
+        let (_dir, folder) = folder(100);
+        let error = write(&folder, "a.resp", &["one ", "two"]).unwrap_err().to_string();
+        assert!(error.contains("not all read"), "{error}");
+        assert_eq!(fs::read_dir(&folder.path).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn only_the_user_of_the_node_can_read_lost_writes() {
+        let (_dir, folder) = folder(100);
+        assert!(write(&folder, "a.resp", &["one ", "two", ""]).unwrap());
+        assert!(!write(&folder, "none.resp", &[]).unwrap());
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!((mode(&folder.path), mode(&folder.path.join("a.resp"))), (0o700, 0o600));
+        assert_eq!(folder.read("a.resp", 4, 2).unwrap(), b"tw");
+        assert_eq!(folder.read("a.resp", 7, 2).unwrap(), b"");
+        for other in ["../a.resp", "a", "none.resp"] {
+            assert!(folder.read(other, 0, 9).is_err(), "{other}");
+        }
+    }
+
+    #[test]
+    fn the_oldest_files_go_when_there_are_too_many() {
+        let (_dir, folder) = folder(10);
+        for (name, text) in [("c.resp", "1234"), ("b.resp", "1234"), ("a.resp", "1234")] {
+            write(&folder, name, &[text, ""]).unwrap();
+            let seconds = if name == "c.resp" { 1 } else { 2 };
+            let at = SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(seconds);
+            File::options()
+                .write(true)
+                .open(folder.path.join(name))
+                .unwrap()
+                .set_modified(at)
+                .unwrap();
+        }
+        let exists = |name: &str| folder.path.join(name).exists();
+        assert_eq!(["a.resp", "b.resp", "c.resp"].map(exists), [true, true, false]);
+        let error = write(&folder, "d.resp", &["123456", "123456"]).unwrap_err().to_string();
+        assert!(error.contains("limit of 10 bytes"), "{error}");
+        assert!(!exists("d.resp.part"));
+    }
+}

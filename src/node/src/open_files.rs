@@ -1,0 +1,245 @@
+//! Divides the open files that the system allows between the database, other nodes, Redis instances and clients.
+//!
+//! Clients get the rest: a node ends when its database cannot open a file, and a probe that cannot open a socket would
+//! take its instance for down.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use cfgserver_raft::storage;
+use cfgserver_state::State;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tracing::warn;
+
+use super::config::{Limits, ServeConfig};
+use super::start::Node;
+use crate::server::{HTTP_CONNECTIONS_MAX, SLOTS_PER_WAITING};
+
+/// Descriptors of the process itself: threads, listeners, logs, the database's other files than tables, starting
+/// scripts.
+const OWN: u64 = 88;
+/// Connections to another node, one for each purpose.
+const PER_NODE: u64 = 9;
+/// Connections to an instance: one for the probe, and a second one while it does not reply or gets orders.
+const PER_INSTANCE: u64 = 2;
+/// Descriptors are kept for this number of additional instances.
+const SPARE_INSTANCES: u64 = 8;
+/// Connections that are always accepted, however few files are allowed, so that other nodes and operators can connect.
+const CONNECTIONS_MIN: u64 = 16;
+/// One in this number of allowed files may be used by connections beyond the limit, which wait for their refusal.
+const OVER_LIMIT_SHARE: u64 = 64;
+const OVER_LIMIT_MAX: u64 = 256;
+/// How often the number of instances is checked.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
+
+/// Numbers of nodes and instances, which need connections besides clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Fleet {
+    nodes: u64,
+    instances: u64,
+}
+
+/// Divides the open files of the process.
+pub struct OpenFiles {
+    configured: Limits,
+    http: u64,
+    /// The soft limit of the process, without those.
+    allowed: u64,
+    /// A warning is logged when fewer connections than this are accepted.
+    logged: usize,
+}
+
+impl OpenFiles {
+    /// Raises the soft limit to what the configuration may need, as far as the hard limit allows.
+    pub fn new(config: &ServeConfig) -> Self {
+        let configured = config.limits;
+        let http = config
+            .http_listen
+            .map_or(0, |_| SLOTS_PER_WAITING * HTTP_CONNECTIONS_MAX);
+        let mut files = Self {
+            configured,
+            http: http as u64,
+            allowed: 0,
+            logged: configured.connections_max,
+        };
+        files.allow_for(Fleet::default());
+        files
+    }
+
+    /// Connections beyond the limit whose first request is awaited.
+    pub fn over_limit_max(&self) -> usize {
+        over_limit_max(self.allowed) as usize
+    }
+
+    /// The configured limits, with fewer connections if the process cannot have as many besides the database.
+    pub fn limits(&self) -> Limits {
+        let (connections_max, connections_reserve) = self.connections(Fleet::default());
+        Limits {
+            connections_max,
+            connections_reserve,
+            ..self.configured
+        }
+    }
+
+    /// Adjusts the number of client connections to the number of instances, as long as the node runs.
+    pub async fn follow(&mut self, node: &Node) -> Infallible {
+        let (board, connection_limit) = (node.board(), node.connection_limit());
+        let mut counted = None;
+        loop {
+            let state = board.state();
+            if counted != Some(state.revision()) {
+                counted = Some(state.revision());
+                let fleet = Fleet::of(&state);
+                self.allow_for(fleet);
+                let (count, reserve) = self.connections(fleet);
+                connection_limit.set(count, reserve);
+                self.warn_if_reduced(count, fleet);
+            }
+            drop(state);
+            tokio::time::sleep(COUNT_EVERY).await;
+        }
+    }
+
+    /// Raises the soft limit if it is too low for a fleet and all clients.
+    fn allow_for(&mut self, fleet: Fleet) {
+        let wanted = self.configured.connections_max as u64 + besides_clients(OVER_LIMIT_MAX, fleet);
+        self.allowed = allow(wanted + self.http).saturating_sub(self.http);
+    }
+
+    /// How many connections are accepted, and how many of them are kept for other nodes and operators.
+    fn connections(&self, fleet: Fleet) -> (usize, usize) {
+        let (configured, reserve) = (self.configured.connections_max, self.configured.connections_reserve);
+        let count = connections(self.allowed, fleet).min(configured as u64) as usize;
+        let reserve = if count < configured {
+            reserve.min(count / 4)
+        } else {
+            reserve
+        };
+        (count, reserve)
+    }
+
+    fn warn_if_reduced(&mut self, count: usize, fleet: Fleet) {
+        if count >= self.logged {
+            return;
+        }
+        warn!(
+            target: "cfgserver::app", connections_max = count, configured = self.configured.connections_max,
+            open_files = self.allowed, instances = fleet.instances,
+            "few open files allowed, fewer connections accepted: raise the limit (ulimit -n)"
+        );
+        // A fleet that grows group by group lowers the number each time: the next warning comes when it is a tenth
+        // lower.
+        self.logged = count - count / 10;
+    }
+}
+
+/// Raises the soft limit of open files to `wanted`, as far as the hard limit allows. Returns the soft limit.
+fn allow(wanted: u64) -> u64 {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let allowed = current.unwrap_or(u64::MAX);
+    let reachable = maximum.map_or(wanted, |maximum| maximum.min(wanted));
+    if allowed >= reachable {
+        return allowed;
+    }
+    let raised = Rlimit {
+        current: Some(reachable),
+        maximum,
+    };
+    match setrlimit(Resource::Nofile, raised) {
+        Ok(()) => reachable,
+        Err(error) => {
+            warn!(target: "cfgserver::app", %error, allowed, wanted, "cannot raise the limit of open files");
+            allowed
+        }
+    }
+}
+
+/// Raises the limit of open files for a program that needs this number of connections.
+pub fn raise_open_files(connections: usize) {
+    let wanted = connections as u64 + OWN;
+    let allowed = allow(wanted);
+    if allowed < wanted {
+        warn!(target: "cfgserver::app", allowed, wanted, "few open files allowed: raise the limit (ulimit -n)");
+    }
+}
+
+impl Fleet {
+    fn of(state: &State) -> Self {
+        Self {
+            nodes: state.nodes().len() as u64,
+            instances: state
+                .groups()
+                .map(|group| group.members.len())
+                .chain(
+                    state
+                        .redis_clusters()
+                        .map(|cluster| cluster.nodes.len() + cluster.outsiders().count()),
+                )
+                .sum::<usize>() as u64,
+        }
+    }
+}
+
+fn over_limit_max(allowed: u64) -> u64 {
+    (allowed / OVER_LIMIT_SHARE).clamp(4, OVER_LIMIT_MAX)
+}
+
+/// Descriptors for everything except client connections.
+fn besides_clients(over_limit_max: u64, fleet: Fleet) -> u64 {
+    without_instances(over_limit_max, fleet) + PER_INSTANCE * (fleet.instances + SPARE_INSTANCES)
+}
+
+/// Descriptors for everything except client connections and instances.
+fn without_instances(over_limit_max: u64, fleet: Fleet) -> u64 {
+    let over_limit = over_limit_max * SLOTS_PER_WAITING as u64;
+    OWN + u64::from(storage::OPEN_TABLES_MAX) + over_limit + PER_NODE * fleet.nodes
+}
+
+/// How many client connections the process can have besides a fleet.
+fn connections(allowed: u64, fleet: Fleet) -> u64 {
+    let over_limit_max = over_limit_max(allowed);
+    let rest = allowed.saturating_sub(besides_clients(over_limit_max, fleet));
+    // When a fleet is too large for the limit, each instance still gets its first connection. Clients get half of what
+    // is left; the other half is for second connections, which only few instances need at the same time.
+    let after_first = allowed.saturating_sub(without_instances(over_limit_max, fleet) + fleet.instances);
+    rest.max(after_first / 2).max(CONNECTIONS_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: u64 = 3;
+
+    fn fit(allowed: u64, instances: u64) -> u64 {
+        connections(
+            allowed,
+            Fleet {
+                nodes: NODES,
+                instances,
+            },
+        )
+    }
+
+    #[test]
+    fn clients_get_the_descriptors_that_remain() {
+        for (allowed, instances) in [(300, 4), (1_024, 30), (4_096, 300), (65_536, 3_000)] {
+            let fleet = Fleet {
+                nodes: NODES,
+                instances,
+            };
+            let all = fit(allowed, instances) + besides_clients(over_limit_max(allowed), fleet);
+            assert_eq!(all, allowed, "{allowed} files, {instances} instances");
+        }
+        assert!(fit(300, 4) > 50, "too few connections with 300 files: {}", fit(300, 4));
+        assert!(fit(65_536, 3_000) > 10_000);
+    }
+
+    #[test]
+    fn a_fleet_too_large_for_the_limit_leaves_connections_for_clients() {
+        let count = fit(4_096, 3_000);
+        assert!((300..600).contains(&count), "{count}");
+        assert_eq!(fit(4_096, 10_000), CONNECTIONS_MIN);
+        assert_eq!(fit(64, 0), CONNECTIONS_MIN);
+    }
+}

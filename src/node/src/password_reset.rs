@@ -1,0 +1,170 @@
+//! Replaces a lost password on a running cluster.
+//!
+//! ```text
+//! cfgserver reset-password --> CFGSERVER.password-request --> node: removes it, and changes the user
+//!                          <-- CFGSERVER.password-reply   <--
+//! ```
+//!
+//! Only the owner of the data directory and root can write there. The request has the hash of the password alone.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::random;
+use cfgserver_leader::messages::{Requester, Write, WriteError};
+use cfgserver_model::access::{PasswordHash, Rule, UserName};
+use cfgserver_model::{Age, Author, By, Timestamp};
+use cfgserver_state::Command;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::Node;
+use crate::directory_file::{put, take};
+
+const REQUEST: &str = "CFGSERVER.password-request";
+const REPLY: &str = "CFGSERVER.password-reply";
+const MARKER: &str = "CFGSERVER";
+/// How often the node looks for a request.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the command looks for the reply.
+const REPLY_EVERY: Duration = Duration::from_millis(50);
+/// A running node takes a request within this time.
+const TAKEN_MS_MAX: Age = 5_000;
+const CHANGED_MS_MAX: Age = 30_000;
+/// An older request is from a command that has ended: nobody knows its password.
+const REQUEST_MS_MAX: Age = 60_000;
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Request {
+    /// Random. The reply has it, too.
+    id: String,
+    at: Timestamp,
+    user: UserName,
+    password: PasswordHash,
+    #[serde(default)]
+    by: By,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Reply {
+    id: String,
+    fault: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ResetError {
+    /// The folder is something else.
+    #[error("{} is no data directory of cfgserver: give the --data-dir of the node", .0.display())]
+    NoDataDirectory(PathBuf),
+    /// The request cannot be left there.
+    #[error("cannot write in {}: {error} (run this as the user of the node, or as root)", dir.display())]
+    Unwritable { dir: PathBuf, error: io::Error },
+    /// The request was not taken.
+    #[error("no node runs with the data directory {}: nothing was changed", .0.display())]
+    NotRunning(PathBuf),
+    /// The request was taken, and no reply came.
+    #[error("the node has not replied: whether the password was replaced is not known, run the command again")]
+    NoReply,
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Has the running node of this data directory replace the password of a user, and waits for that. A new user gets all
+/// permissions.
+pub fn reset_password(dir: &Path, user: UserName, password: PasswordHash, by: Author) -> Result<(), ResetError> {
+    let unwritable = |error| ResetError::Unwritable {
+        dir: dir.to_owned(),
+        error,
+    };
+    match fs::metadata(dir.join(MARKER)) {
+        Ok(_) => {}
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(unwritable(error)),
+        Err(_) => return Err(ResetError::NoDataDirectory(dir.to_owned())),
+    }
+    let clock = Clock::start();
+    let request = Request {
+        id: random::hex::<16>().map_err(unwritable)?,
+        at: clock.wall(),
+        user,
+        password,
+        by: Some(by.into()),
+    };
+    put(dir, REQUEST, &request).map_err(unwritable)?;
+    let asked_at = clock.now();
+    loop {
+        std::thread::sleep(REPLY_EVERY);
+        if let Ok(Some(reply)) = take::<Reply>(dir, REPLY)
+            && reply.id == request.id
+        {
+            return reply.fault.map_or(Ok(()), |fault| Err(ResetError::Refused(fault)));
+        }
+        let waited_ms = clock.now().since(asked_at);
+        // Only a request that can still be removed was not taken.
+        if waited_ms > TAKEN_MS_MAX && fs::remove_file(dir.join(REQUEST)).is_ok() {
+            return Err(ResetError::NotRunning(dir.to_owned()));
+        }
+        if waited_ms > CHANGED_MS_MAX {
+            return Err(ResetError::NoReply);
+        }
+    }
+}
+
+/// Carries out requests as long as the node runs.
+pub async fn follow(node: &Node, dir: &Path) -> Infallible {
+    let clock = Clock::start();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let place = dir.to_owned();
+        // On a thread of its own: a disk that hangs must not keep the node from stopping.
+        let taken = tokio::task::spawn_blocking(move || take::<Request>(&place, REQUEST)).await;
+        let request = match taken {
+            Ok(Ok(Some(request))) => request,
+            Ok(Err(error)) => {
+                warn!(target: "cfgserver::app", %error, "cannot read the request to replace a password");
+                continue;
+            }
+            Ok(Ok(None)) | Err(_) => continue,
+        };
+        if clock.wall().0.abs_diff(request.at.0) > REQUEST_MS_MAX {
+            warn!(target: "cfgserver::app", user = %request.user, "ignored an old request to replace a password");
+            continue;
+        }
+        let fault = replace(node, &request).await.err();
+        warn!(target: "cfgserver::app", user = %request.user, fault, "reset-password: asked to replace a password");
+        let (place, reply) = (dir.to_owned(), Reply { id: request.id, fault });
+        let replied = tokio::task::spawn_blocking(move || put(&place, REPLY, &reply)).await;
+        if let Ok(Err(error)) = replied {
+            warn!(target: "cfgserver::app", %error, "cannot reply to the request to replace a password");
+        }
+    }
+}
+
+async fn replace(node: &Node, request: &Request) -> Result<(), String> {
+    let password = format!("#{}", request.password.as_str());
+    let mut rules = vec!["on", "resetpass", &password];
+    if node.board().state().users().get(request.user.as_str()).is_none() {
+        rules.extend(["allkeys", "allchannels", "+@all"]);
+    }
+    let rules: Result<Vec<Rule>, _> = rules.into_iter().map(|rule| Rule::new(rule.as_bytes())).collect();
+    let command = Command::SetUser {
+        name: request.user.clone(),
+        rules: rules.map_err(|fault| fault.to_string())?,
+    };
+    let requester = Requester {
+        users: None,
+        by: request.by.clone(),
+    };
+    match node.handle().write_for(Write::Command(command), requester).await {
+        Ok(reply) => reply.rejection().map_or(Ok(()), |rejection| Err(rejection.to_string())),
+        Err(WriteError::NoLeader) => {
+            Err("the cluster has no leader, because too few nodes are running: nothing was changed".to_owned())
+        }
+        Err(WriteError::Unknown) => {
+            Err("whether the password was replaced is not known: run the command again".to_owned())
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}

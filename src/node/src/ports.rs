@@ -1,0 +1,82 @@
+//! The addresses on which a node listens. They are bound before the node starts, and listen only when it serves: nodes that start
+//! together connect to each other before, and a refused connect is faster than a timeout.
+
+use std::io;
+use std::net::SocketAddr;
+
+use anyhow::Context;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::net::{self, Bound, Listener};
+use cfgserver_io::service_manager;
+use cfgserver_model::{Age, Instant};
+use tracing::warn;
+
+use super::config::ServeConfig;
+
+/// How long an address is awaited that this host does not have. At boot it can come seconds after the network counts as up.
+const WAIT_MS: Age = 10_000;
+const AGAIN_MS: Age = 100;
+
+pub struct Ports {
+    pub(super) main: Port,
+    pub(super) proxy: Option<Port>,
+    pub(super) tls: Option<Port>,
+    pub(super) http: Option<Port>,
+}
+
+/// A bound address that does not listen yet.
+pub(super) struct Port {
+    /// For errors: the option and the address.
+    name: String,
+    bound: Bound,
+}
+
+impl Ports {
+    /// Binds all addresses, and waits for those that this host does not have yet.
+    pub async fn bind(config: &ServeConfig) -> anyhow::Result<Self> {
+        let clock = Clock::start();
+        let until = clock.now().plus(WAIT_MS);
+        let further = async |option: &str, address: Option<SocketAddr>| match address {
+            Some(address) => Port::bind(option, address, &clock, until).await.map(Some),
+            None => Ok(None),
+        };
+        Ok(Self {
+            main: Port::bind("", config.listen, &clock, until).await?,
+            proxy: further("proxy-listen: ", config.proxy_listen).await?,
+            tls: further("tls-listen: ", config.tls.listen).await?,
+            http: further("http-listen: ", config.http_listen).await?,
+        })
+    }
+}
+
+impl Port {
+    async fn bind(option: &str, address: SocketAddr, clock: &Clock, until: Instant) -> anyhow::Result<Self> {
+        let name = format!("{option}cannot listen on {address}");
+        let mut has_waited = false;
+        loop {
+            match net::bind(address) {
+                Err(error) if is_missing(&error) && clock.now() < until => {
+                    if !has_waited {
+                        warn!(target: "cfgserver::app", %address, "this host does not have the address yet, waiting for it");
+                        service_manager::report(&format!("STATUS=Waiting until this host has the address {address}"));
+                    }
+                    has_waited = true;
+                    clock.sleep_until(clock.now().plus(AGAIN_MS)).await;
+                }
+                bound => {
+                    let bound = bound.with_context(|| name.clone())?;
+                    return Ok(Self { name, bound });
+                }
+            }
+        }
+    }
+
+    pub(super) fn listen(self) -> anyhow::Result<Listener> {
+        self.bound.listen().context(self.name)
+    }
+}
+
+/// Whether this host does not have the address that was to be bound.
+pub fn is_missing(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::AddrNotAvailable
+}

@@ -1,0 +1,162 @@
+//! One task for each instance of the replicated state: starts, informs and stops them as [`probing::Roster`] decides.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_failover::probing::{self, GroupContext, RosterChange};
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::watch;
+use cfgserver_model::{Address, GroupId, Instant, NodeId, Term};
+use cfgserver_state::State;
+use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::CancellationToken;
+
+use super::Shared;
+use super::instance::Instance;
+
+struct Watched {
+    context: Arc<watch::Sender<GroupContext>>,
+    members: BTreeMap<Address, CancellationToken>,
+}
+
+struct Roster {
+    shared: Arc<Shared>,
+    wanted: probing::Roster,
+    tasks: Tasks,
+    groups: BTreeMap<GroupId, Watched>,
+}
+
+/// Follows the board's state until the node stops.
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    node: NodeId,
+    mut leadership: watch::Receiver<Option<(NodeId, Term)>>,
+    tasks: Tasks,
+) {
+    let stop = tasks.stopping();
+    let mut revisions = shared.board.watch_revision();
+    let mut wishes = shared.board.info_requests();
+    let (board, lender) = (shared.board.clone(), shared.lender.clone());
+    let mut roster = Roster {
+        wanted: probing::Roster::new(node, shared.settings.probing),
+        shared,
+        tasks,
+        groups: BTreeMap::new(),
+    };
+    loop {
+        let leader = leadership.borrow_and_update().map(|(leader, _)| leader);
+        roster.follow(board.state(), leader);
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => return roster.end(),
+            changed = revisions.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            changed = leadership.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            wanted = lender.asked() => wanted.into_iter().for_each(|address| roster.lend(address)),
+            wish = wishes.recv() => match wish {
+                Ok(group) => roster.request_info(group),
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+}
+
+impl Roster {
+    /// The tasks have been stopped: they look at that when their context changes.
+    fn end(&self) {
+        self.groups.values().for_each(Watched::wake);
+    }
+
+    /// Starts, informs and stops tasks so that they fit the state and the leader.
+    fn follow(&mut self, state: Arc<State>, leader: Option<NodeId>) {
+        self.shared.name_links(&state);
+        for change in self.wanted.follow(state, leader, self.shared.clock.now()) {
+            match change {
+                RosterChange::Move(group, moves) => {
+                    let seen = self.shared.board.sightings(group);
+                    if let Some(watched) = self.groups.get(&group) {
+                        // The probes are woken once the context has the new addresses.
+                        watched.context.send_if_modified(|context| {
+                            context.hand_over(&moves, &seen);
+                            false
+                        });
+                    }
+                }
+                RosterChange::Stop(group, address) => {
+                    let watched = self.groups.get_mut(&group);
+                    // The change of the context that follows wakes the task.
+                    if let Some(stop) = watched.and_then(|watched| watched.members.remove(&address)) {
+                        stop.cancel();
+                    }
+                }
+                RosterChange::Follow(group, levels) => {
+                    let watched = self.groups.entry(group.id).or_insert_with(|| Watched {
+                        context: Arc::new(watch::Sender::new(GroupContext::new(group.clone(), levels))),
+                        members: BTreeMap::new(),
+                    });
+                    self.shared.changes.mark(group.id);
+                    watched.context.send_modify(|context| {
+                        context.group = group;
+                        context.levels = levels;
+                    });
+                }
+                RosterChange::Start(group, address, at) => self.start(group, address, at),
+                RosterChange::Forget(group) => {
+                    if let Some(watched) = self.groups.remove(&group) {
+                        watched.members.values().for_each(CancellationToken::cancel);
+                        watched.wake();
+                    }
+                    self.shared.changes.mark(group);
+                }
+            }
+        }
+    }
+
+    fn start(&mut self, group: GroupId, address: Address, at: Instant) {
+        let Some(watched) = self.groups.get_mut(&group) else {
+            return;
+        };
+        let stop = self.tasks.stopping().child_token();
+        watched.members.insert(address, stop.clone());
+        let (shared, context) = (self.shared.clone(), watched.context.clone());
+        let on = self.shared.runtime.handle().clone();
+        self.tasks.spawn_on("probe-instance", &on, async move {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                () = shared.clock.sleep_until(at) => {}
+            }
+            Instance::run(shared, context, address, stop).await;
+        });
+    }
+
+    /// An order wants to borrow the connection to an instance: the task looks at that in its next turn.
+    fn lend(&self, address: Address) {
+        let group = self.wanted.state().group_at(address);
+        if let Some(watched) = group.and_then(|group| self.groups.get(&group.id)) {
+            watched.wake();
+        }
+    }
+
+    fn request_info(&self, group: GroupId) {
+        let now = self.shared.clock.now();
+        if let Some(watched) = self.groups.get(&group) {
+            watched.context.send_modify(|context| context.request_info(now));
+        }
+    }
+}
+
+impl Watched {
+    /// Has every task of the group take a turn.
+    fn wake(&self) {
+        self.context.send_modify(|_| {});
+    }
+}

@@ -1,0 +1,22 @@
+//! Looks for stalls of this node all the time, and publishes `+tilt` and `-tilt`.
+
+use std::sync::Arc;
+
+use cfgserver_failover::probing::TICK_MS;
+use tracing::warn;
+
+use super::{Shared, lock};
+
+pub(super) async fn run(shared: Arc<Shared>) {
+    loop {
+        shared.clock.sleep_until(shared.clock.now().plus(TICK_MS)).await;
+        let runtime_settings = shared.board.runtime_settings();
+        let (stalls, event) = lock(&shared.health).tick(&runtime_settings, shared.clock.now());
+        for stall in stalls {
+            warn!(target: "cfgserver::probe", stalled_ms = stall.to.since(stall.from), "this node stood still");
+        }
+        if let Some(event) = event {
+            shared.announce.announce(event);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Sends this node's votes to the leader when they are due by [`VoteReporter`].
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_failover::detection::VoteAck;
+use cfgserver_failover::probing::{REPORT_LIMIT_MS, VoteReporter};
+use cfgserver_model::GroupId;
+use tokio::sync::Notify;
+use tracing::debug;
+
+use super::{Shared, Votes, lock};
+
+/// The groups about which this node may think something else than before. Bounded by the number of groups.
+#[derive(Default)]
+pub(super) struct Changes {
+    groups: Mutex<BTreeSet<GroupId>>,
+    notify: Notify,
+}
+
+impl Changes {
+    pub(super) fn mark(&self, group: GroupId) {
+        if lock(&self.groups).insert(group) {
+            self.notify.notify_one();
+        }
+    }
+
+    fn take(&self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut *lock(&self.groups))
+    }
+
+    /// Resolves when there is something to take.
+    async fn wait(&self) {
+        while lock(&self.groups).is_empty() {
+            self.notify.notified().await;
+        }
+    }
+}
+
+/// Sends reports as long as the node has leaders.
+pub(super) async fn run(shared: Arc<Shared>, votes: Arc<dyn Votes>) {
+    let mut leadership = votes.leadership();
+    let mut reporter = VoteReporter::new(shared.clock.wall().0);
+    loop {
+        let led = leadership.borrow_and_update().is_some();
+        reporter.leadership_changed(led, shared.clock.now());
+        tokio::select! {
+            biased;
+            changed = leadership.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = report(&mut reporter, &shared, votes.as_ref()) => {}
+        }
+    }
+}
+
+/// Sends one report after another to the same leader.
+async fn report(reporter: &mut VoteReporter, shared: &Shared, votes: &dyn Votes) {
+    let clock = shared.clock;
+    while let Some(due) = reporter.due() {
+        tokio::select! {
+            biased;
+            () = shared.changes.wait(), if reporter.reports_changes() => {}
+            () = clock.sleep_until(due) => {}
+        }
+        let sightings = |group| shared.board.sightings(group);
+        let moment = (clock.times(), clock.now());
+        let report = reporter.report(shared.changes.take(), &shared.board.state(), sightings, moment);
+        let is_whole = report.whole;
+        let answer = tokio::time::timeout(Duration::from_millis(REPORT_LIMIT_MS), votes.report(report)).await;
+        let ack = answer.as_ref().ok().and_then(|answer| answer.as_ref().ok());
+        if ack != Some(&VoteAck::Taken) && !is_whole {
+            debug!(target: "cfgserver::probe", ?answer, "votes not taken");
+        }
+        reporter.answered(ack, clock.now());
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,136 @@
+//! The proxies that this node knows: sends them to the leader, which lists those of all nodes, and remembers them.
+
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_leader::messages::{Write, WriteReply};
+use cfgserver_model::{Age, Instant, NodeId, Timestamp};
+use cfgserver_raft::consensus::Handle;
+use cfgserver_state::proxies::{KnownProxies, ProxyNews, ProxyReport, ProxyRequest, SeenProxy};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::board::Board;
+use crate::directory_file;
+
+/// How often the leader is sent what has changed, and asked for what it knows while agents report to this node, or pools are split.
+const SEND_EVERY: Duration = Duration::from_secs(1);
+/// How often the leader is asked while none do.
+const ASK_EVERY_MS: Age = 5_000;
+/// In the data directory.
+const FILE: &str = "CFGSERVER.proxies";
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Saved {
+    at: Timestamp,
+    proxies: Vec<SeenProxy>,
+}
+
+/// The old proxy of one connection. It is listed until this is dropped.
+pub(super) struct ConnectedProxy {
+    proxies: Arc<Mutex<KnownProxies>>,
+    connection: u64,
+}
+
+impl ConnectedProxy {
+    /// Lists the proxy of a connection, in place of what was listed of it before.
+    pub(super) fn note(board: &Board, connection: u64, report: ProxyReport) -> Self {
+        let proxies = board.known_proxies.clone();
+        lock(&proxies).connect(connection, report);
+        Self { proxies, connection }
+    }
+}
+
+impl Drop for ConnectedProxy {
+    fn drop(&mut self) {
+        lock(&self.proxies).disconnect(self.connection);
+    }
+}
+
+/// Sends what is known to the leader, and takes over what it knows, until the node stops.
+pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock: Clock) {
+    let mut leadership = handle.leadership();
+    let mut leader = None;
+    let mut asked_at: Option<Instant> = None;
+    loop {
+        let present = *leadership.borrow_and_update();
+        if present.leader.is_some() && leader != present.leader {
+            // It knows nothing yet.
+            leader = present.leader;
+            lock(&board.known_proxies).send_again();
+        }
+        let news = lock(&board.known_proxies).take_news(clock.now());
+        let mut knows_ours = present.leader.is_some();
+        if let Some(proxies) = news {
+            let request = Box::new(ProxyRequest::Seen { node, proxies });
+            if handle.write(Write::Proxies(request)).await.is_err() {
+                lock(&board.known_proxies).send_again();
+                knows_ours = false;
+            }
+        }
+        let is_urgent = lock(&board.known_proxies).has_agents() || board.state().splits().next().is_some();
+        let is_due = asked_at.is_none_or(|at| is_urgent || clock.now().since(at) >= ASK_EVERY_MS);
+        if knows_ours && is_due {
+            asked_at = Some(clock.now());
+            // An older leader refuses the request.
+            if let Some(news) = ask(&handle, node).await {
+                lock(&board.known_proxies).learn(news, clock.now());
+            }
+        }
+        tokio::select! {
+            biased;
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(SEND_EVERY) => {}
+        }
+    }
+}
+
+/// Remembers what is known in a data directory, until the node stops.
+pub(super) async fn save(board: Arc<Board>, dir: PathBuf, clock: Clock) {
+    let mut is_faulty = false;
+    loop {
+        tokio::time::sleep(SEND_EVERY).await;
+        let Some(proxies) = lock(&board.known_proxies).take_unsaved(clock.now()) else {
+            continue;
+        };
+        let (saved, at) = (dir.clone(), clock.wall());
+        // On a thread of its own: a disk that hangs must not keep the node from stopping.
+        let save = move || directory_file::put(&saved, FILE, &Saved { at, proxies });
+        let fault = match tokio::task::spawn_blocking(save).await {
+            Ok(Err(error)) => Some(error),
+            _ => None,
+        };
+        if let Some(error) = fault.as_ref().filter(|_| !is_faulty) {
+            warn!(target: "cfgserver::app", %error, "cannot save the known proxies: after a restart their agents must report first");
+        }
+        is_faulty = fault.is_some();
+        if is_faulty {
+            lock(&board.known_proxies).save_again();
+        }
+    }
+}
+
+/// Knows again what was saved before a restart.
+pub(super) fn remember(board: &Board, dir: &std::path::Path, clock: Clock) {
+    match directory_file::get::<Saved>(dir, FILE) {
+        Ok(Some(Saved { at, proxies })) => {
+            let age_ms = clock.wall().0.saturating_sub(at.0);
+            lock(&board.known_proxies).remember(proxies, age_ms, clock.now());
+        }
+        Ok(None) => {}
+        Err(error) => {
+            warn!(target: "cfgserver::app", %error, "cannot read the known proxies: their agents must report first");
+        }
+    }
+}
+
+async fn ask(handle: &Handle, node: NodeId) -> Option<ProxyNews> {
+    let request = Box::new(ProxyRequest::News { node });
+    match handle.write(Write::Proxies(request)).await {
+        Ok(WriteReply::Told(lines)) => serde_json::from_str(lines.first()?).ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,46 @@
+//! Starts and kills the process of one script. It has its own process group, no input, and the output of the node.
+
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+
+use cfgserver_state::scripts::{CommandLine, End};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::process::{Child, Command};
+
+pub(super) enum NotStarted {
+    NoProcess(io::Error),
+    NoProgram(io::Error),
+}
+
+pub(super) fn start(words: &CommandLine) -> Result<Child, NotStarted> {
+    let (program, arguments) = words.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
+    let spawned = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::null())
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn();
+    spawned.map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory => NotStarted::NoProcess(error),
+        _ => NotStarted::NoProgram(error),
+    })
+}
+
+pub(super) fn kill(process: u32) {
+    if let Some(group) = i32::try_from(process).ok().and_then(Pid::from_raw) {
+        // An error means that it has ended already.
+        _ = kill_process_group(group, Signal::KILL);
+    }
+}
+
+/// How a process ended. If the system cannot say, it counts as killed, so that the script is tried again.
+pub(super) fn end(status: io::Result<ExitStatus>) -> End {
+    let Ok(status) = status else {
+        return End::Signal(Signal::KILL.as_raw());
+    };
+    match (status.code(), status.signal()) {
+        (Some(code), _) => End::Code(code),
+        (None, signal) => End::Signal(signal.unwrap_or(Signal::KILL.as_raw())),
+    }
+}

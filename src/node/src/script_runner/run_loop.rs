@@ -1,0 +1,283 @@
+//! The loop of the service: receives events, starts scripts, and waits until they end.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+use cfgserver_model::runtime_settings::Period;
+use cfgserver_model::{Age, Event, EventKind, GroupId, Naming, Place, Revision, Switch};
+use cfgserver_state::State;
+use cfgserver_state::scripts::{
+    CommandLine, End, JobId, JobResult, JobState, Queue, ReconfigRole, reconfig_script, scripts_for,
+};
+use cfgserver_state::sentinel::Published;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tracing::{debug, info, warn};
+
+use super::process::{self, NotStarted};
+use super::{RunnerParts, Runs};
+use crate::events::Subscription;
+
+/// A new leader runs the client-reconfig-script again for switches of this long ago, because the script of the old
+/// leader may not have finished.
+const REPEATED_MS: Age = 60_000;
+/// The signal that `-script-error` shows when no process could be created.
+const NO_PROCESS: i32 = 99;
+/// The exit code that stands for a program that cannot be executed.
+const NO_PROGRAM: i32 = 2;
+
+type Ended = (JobId, io::Result<ExitStatus>);
+
+pub(super) struct RunLoop {
+    parts: RunnerParts,
+    events: Subscription,
+    queue: Queue,
+    processes: FuturesUnordered<BoxFuture<'static, Ended>>,
+    /// The revision at which this node became the leader; `None` on a follower.
+    leads_since: Option<Revision>,
+    /// For each group the revision of the last switch for which this node has run the script.
+    handled_switches: BTreeMap<GroupId, Revision>,
+    /// The current state, and the one before: the script of a removed group is only in the latter.
+    states: [Arc<State>; 2],
+    /// It was logged that scripts are set, but not run.
+    warned_disabled: bool,
+}
+
+enum Input {
+    LeadershipChanged,
+    /// `None` when the subscription was closed.
+    Event(Option<Arc<Published>>),
+    ProcessEnded(Ended),
+    Timer,
+}
+
+impl RunLoop {
+    pub(super) fn new(parts: RunnerParts) -> Self {
+        Self {
+            events: parts.hub.subscribe(),
+            queue: Queue::default(),
+            processes: FuturesUnordered::new(),
+            leads_since: None,
+            handled_switches: BTreeMap::new(),
+            states: [parts.board.state(), Arc::default()],
+            warned_disabled: false,
+            parts,
+        }
+    }
+
+    pub(super) async fn run(&mut self) {
+        self.follow_leadership();
+        loop {
+            self.advance();
+            let wake = self.queue.wake_at(self.period_ms(Period::ScriptRuntime));
+            let clock = self.parts.clock;
+            let timer = async {
+                match wake {
+                    Some(at) => clock.sleep_until(at).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let input = tokio::select! {
+                biased;
+                changed = self.parts.leadership.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    Input::LeadershipChanged
+                }
+                event = self.events.next() => Input::Event(event),
+                Some(ended) = self.processes.next() => Input::ProcessEnded(ended),
+                () = timer => Input::Timer,
+            };
+            match input {
+                Input::LeadershipChanged => self.follow_leadership(),
+                Input::Event(Some(event)) => self.handle_event(&event),
+                Input::Event(None) => {
+                    warn!(target: "cfgserver::script", "event queue full, scripts of some events were not run");
+                    self.events = self.parts.hub.subscribe();
+                }
+                Input::ProcessEnded((id, status)) => self.ended(id, process::end(status)),
+                Input::Timer => {}
+            }
+        }
+    }
+
+    pub(super) fn kill_all(&mut self) {
+        for script in self.queue.pending() {
+            if let JobState::Running(_, Some(process)) = script.state {
+                process::kill(process);
+            }
+        }
+    }
+}
+
+impl RunLoop {
+    /// Takes a change of leadership over. A new leader repeats the scripts of recent switches.
+    fn follow_leadership(&mut self) {
+        let leads = self.parts.leadership.borrow_and_update().me;
+        if leads == self.leads_since.is_some() {
+            return;
+        }
+        if !leads {
+            self.leads_since = None;
+            return;
+        }
+        let state = self.parts.board.state();
+        self.leads_since = Some(state.revision());
+        let wall = self.parts.clock.time();
+        let naming = state.header().shared.naming();
+        let from = |switch: &Switch| Place {
+            address: switch.from,
+            host: switch.from_host.clone().filter(|_| naming == Naming::Names),
+        };
+        for group in state.groups() {
+            let recent = group
+                .switches
+                .last()
+                .filter(|switch| wall.0.saturating_sub(switch.at.0) < REPEATED_MS);
+            if let Some(switch) = recent
+                && self.mark_handled(group.id, switch.revision)
+                && let Some(words) = reconfig_script(
+                    group,
+                    ReconfigRole::of(group, true),
+                    &from(switch),
+                    &group.place(switch.to, naming),
+                )
+            {
+                self.add(words);
+            }
+        }
+    }
+
+    /// Marks a switch as handled. Returns whether it was not handled before.
+    fn mark_handled(&mut self, group: GroupId, revision: Revision) -> bool {
+        let last = self.handled_switches.insert(group, revision);
+        last.is_none_or(|last| last < revision)
+    }
+
+    fn handle_event(&mut self, event: &Published) {
+        let state = self.parts.board.state();
+        if !Arc::ptr_eq(&state, &self.states[0]) {
+            self.states.swap(0, 1);
+            self.states[0] = state;
+        }
+        let group = |id| self.states.iter().find_map(|state| state.group(id));
+        let Some(group) = event.group.and_then(group).cloned() else {
+            return;
+        };
+        let leads = self.leads_since.is_some();
+        // Earlier events belong to the leader before: it has run their scripts.
+        let own = self
+            .leads_since
+            .is_some_and(|since| event.revision.is_none_or(|revision| revision > since));
+        if !own && self.parts.runs != Runs::Always {
+            return;
+        }
+        if let (Some(_), Some(revision)) = (&event.switch, event.revision)
+            && !self.mark_handled(group.id, revision)
+        {
+            return;
+        }
+        for words in scripts_for(event, &group, ReconfigRole::of(&group, leads)) {
+            self.add(words);
+        }
+    }
+
+    fn add(&mut self, words: CommandLine) {
+        if self.parts.board.state().only_watches() {
+            // The cluster that acts runs its own.
+            return;
+        }
+        if self.parts.runs == Runs::Never {
+            if !std::mem::replace(&mut self.warned_disabled, true) {
+                warn!(
+                    target: "cfgserver::script", script = words.first(),
+                    "scripts are not run by this node: it was started without --deny-scripts-reconfig no"
+                );
+            }
+            return;
+        }
+        if let Some(words) = self.queue.add(words, self.parts.clock.now()) {
+            warn!(target: "cfgserver::script", ?words, "script queue full, oldest script dropped");
+        }
+    }
+}
+
+/// Starts and ends processes.
+impl RunLoop {
+    /// Kills scripts that take too long, starts those that are due, and publishes the queue on the board.
+    fn advance(&mut self) {
+        let now = self.parts.clock.now();
+        for (path, process) in self.queue.overdue(now, self.period_ms(Period::ScriptRuntime)) {
+            process::kill(process);
+            self.announce(EventKind::ScriptTimeout {
+                path: path.into(),
+                process,
+            });
+        }
+        while let Some((id, words)) = self.queue.start(now) {
+            self.start(id, &words);
+        }
+        let pending = self.queue.pending();
+        if *self.parts.board.scripts() != pending {
+            self.parts.board.set_scripts(pending);
+        }
+    }
+
+    fn start(&mut self, id: JobId, words: &CommandLine) {
+        match process::start(words) {
+            Ok(mut child) => {
+                let process = child.id().unwrap_or_default();
+                debug!(target: "cfgserver::script", ?words, process, "script started");
+                self.queue.started(id, process);
+                self.processes.push(Box::pin(async move { (id, child.wait().await) }));
+            }
+            Err(NotStarted::NoProcess(error)) => {
+                warn!(target: "cfgserver::script", ?words, %error, "script not started");
+                self.script_error(words, NO_PROCESS, 0);
+                self.ended(id, End::Signal(NO_PROCESS));
+            }
+            Err(NotStarted::NoProgram(error)) => {
+                warn!(target: "cfgserver::script", ?words, %error, "script cannot be executed");
+                self.ended(id, End::Code(NO_PROGRAM));
+            }
+        }
+    }
+
+    fn ended(&mut self, id: JobId, end: End) {
+        let now = self.parts.clock.now();
+        match self.queue.ended(id, end, now, self.period_ms(Period::ScriptRetry)) {
+            JobResult::Done => debug!(target: "cfgserver::script", ?id, "script succeeded"),
+            JobResult::Retry(pause_ms) => {
+                info!(target: "cfgserver::script", ?id, ?end, retry_in_ms = pause_ms, "script failed, retrying");
+            }
+            JobResult::GivenUp(words) => {
+                warn!(target: "cfgserver::script", ?words, ?end, "script failed, giving up");
+                let (signal, code) = match end {
+                    End::Signal(signal) => (signal, 0),
+                    End::Code(code) => (0, code),
+                };
+                self.script_error(&words, signal, code);
+            }
+            JobResult::Unknown => {}
+        }
+    }
+
+    fn script_error(&self, words: &CommandLine, signal: i32, code: i32) {
+        self.announce(EventKind::ScriptError {
+            path: words.first().map(String::as_str).unwrap_or_default().into(),
+            signal,
+            code,
+        });
+    }
+
+    fn announce(&self, kind: EventKind) {
+        self.parts.hub.publish_local(Event::seen_here(None, kind));
+    }
+
+    fn period_ms(&self, period: Period) -> Age {
+        self.parts.board.runtime_settings().period_ms(period)
+    }
+}

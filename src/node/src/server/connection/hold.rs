@@ -1,0 +1,72 @@
+//! Reasons to hold the next request back: CLIENT PAUSE, or a better reply that is possible soon.
+
+use cfgserver_api::commands::{Awaited, awaited};
+use cfgserver_api::view::View;
+use cfgserver_model::resp::Request;
+use cfgserver_model::{Instant, Revision};
+
+use super::{Connection, Phase};
+use crate::board::Settled;
+use crate::server::Shared;
+use crate::server::pause::Pause;
+
+/// Why the next request is not answered yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Hold {
+    Pause(Pause),
+    /// The node can give a better reply soon, for example when it has caught up with its cluster.
+    Deferral(Deferral),
+}
+
+/// A request that waits for a better reply: the deadline, and the status and revision that it would be answered from
+/// now.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Deferral {
+    until: Instant,
+    settled: Settled,
+    revision: Revision,
+}
+
+impl Connection {
+    /// Why the request has to wait. While the server stops no request waits.
+    pub(super) fn hold_for(&mut self, request: &Request, view: &View<'_>) -> Option<Hold> {
+        let pause = self.shared.pauses.of(request, view.now).map(Hold::Pause);
+        let hold = pause.or_else(|| self.deferral_of(request, view).map(Hold::Deferral))?;
+        (!self.shared.tasks.stopping().is_cancelled()).then_some(hold)
+    }
+
+    /// Requests that arrived together share one deadline: otherwise the last of a hundred lookups would wait a hundred
+    /// times as long.
+    fn deferral_of(&mut self, request: &Request, view: &View<'_>) -> Option<Deferral> {
+        let awaited = awaited(&mut self.session, view, request, self.requests.front())?;
+        if awaited == Awaited::NextRequest && self.phase != Phase::Open {
+            return None;
+        }
+        let since = *self.deferred_since.get_or_insert(view.now);
+        let until = awaited.until(since, view.node);
+        (view.now < until).then(|| Deferral {
+            until,
+            settled: Settled::of(view.node),
+            revision: view.state.revision(),
+        })
+    }
+}
+
+impl Hold {
+    /// Resolves when the request should be tried again.
+    pub(super) async fn over(self, shared: &Shared) {
+        let deferral = match self {
+            Self::Pause(pause) => return shared.pauses.over(pause, &shared.clock).await,
+            Self::Deferral(deferral) => deferral,
+        };
+        let (mut settled, mut revision) = (shared.board.watch_settled(), shared.board.watch_revision());
+        let stopping = shared.tasks.stopping();
+        tokio::select! {
+            biased;
+            () = stopping.cancelled() => {}
+            _ = settled.wait_for(|now| *now != deferral.settled) => {}
+            _ = revision.wait_for(|now| *now != deferral.revision) => {}
+            () = shared.clock.sleep_until(deferral.until) => {}
+        }
+    }
+}

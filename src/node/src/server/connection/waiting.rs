@@ -1,0 +1,232 @@
+//! What a connection waits for between its steps, and how it reacts.
+
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+use std::time::Duration;
+
+use cfgserver_api::commands::Survey;
+use cfgserver_api::status::Whole;
+use cfgserver_io::net::Stream;
+use cfgserver_model::GroupName;
+use cfgserver_model::resp::Reply;
+use cfgserver_state::sentinel::errors;
+use tracing::info;
+
+use super::hold::Hold;
+use super::{Connection, DatedReply, PendingWrite, Phase, WriteStage};
+use crate::events::Subscription;
+use crate::server::Shared;
+use crate::server::close_signal::CloseReason;
+use crate::server::input::Read;
+
+/// How long a connection may take to close while the server stops.
+const DRAIN_LIMIT: Duration = Duration::from_millis(800);
+
+pub(super) enum Woken {
+    Readable,
+    Writable,
+    Events,
+    /// The cluster has carried out or refused the write.
+    Written(DatedReply),
+    /// The request that was held back can be tried again.
+    Resumed,
+    /// A request stayed incomplete for too long.
+    Incomplete,
+    Killed,
+    Draining,
+    CloseTimeout,
+}
+
+impl From<CloseReason> for Woken {
+    fn from(reason: CloseReason) -> Self {
+        match reason {
+            CloseReason::Killed => Self::Killed,
+            CloseReason::Draining => Self::Draining,
+        }
+    }
+}
+
+impl Connection {
+    pub(super) async fn wait(&mut self, stream: &Stream) -> io::Result<Woken> {
+        let open = self.phase == Phase::Open;
+        let room = self.has_room();
+        // While a request is held the socket is read, to notice a client that disconnects; but at most one more
+        // request.
+        let held = self.hold.is_some() && self.requests.len() == 1 && self.input.is_exhausted();
+        let reading = open && room && self.write.is_none() && (held || !self.has_more());
+        let incomplete_since = self.input.incomplete_since().filter(|_| reading);
+        let has_received = self.input.has_received();
+        if has_received || !stream.awaits_handshake() {
+            self.securing_since = None;
+        } else if self.securing_since.is_none() {
+            self.securing_since = Some(self.shared.clock.now());
+        }
+        let deadline = match self.securing_since {
+            Some(since) => Some(since.plus(self.shared.options.handshake_ms)),
+            None => incomplete_since.map(|since| since.plus(self.shared.options.half_frame_ms)),
+        };
+        // An event that waits for the reply to a write holds back all later events.
+        let sends_events = room && self.write.as_ref().is_none_or(|write| write.held_event.is_none());
+        let close_signal = self.registration.close_signal();
+        if reading && has_received && deadline.is_none() && self.is_idle() {
+            // This path runs tens of thousands of times a second: it polls only what can happen to an idle connection.
+            let subscription = self.subscription.as_ref();
+            return poll_fn(|context| {
+                if let Poll::Ready(reason) = close_signal.poll_reason(context) {
+                    return Poll::Ready(Ok(reason.into()));
+                }
+                if let Poll::Ready(ready) = stream.poll_readable(context) {
+                    return Poll::Ready(ready.map(|()| Woken::Readable));
+                }
+                match subscription.map_or(Poll::Pending, |subscription| subscription.poll_ready(context)) {
+                    Poll::Ready(()) => Poll::Ready(Ok(Woken::Events)),
+                    Poll::Pending => Poll::Pending,
+                }
+            })
+            .await;
+        }
+        tokio::select! {
+            biased;
+            () = close_signal.killed(), if self.phase != Phase::Closed => Ok(Woken::Killed),
+            () = close_signal.draining(), if open && has_received => Ok(Woken::Draining),
+            ready = stream.readable(), if reading => ready.map(|()| Woken::Readable),
+            // After `readable`: a first request that has already arrived is answered, and the connection is not reset.
+            () = close_signal.draining(), if open => Ok(Woken::Draining),
+            ready = stream.writable(), if !self.output.is_empty() || stream.has_unsent() => ready.map(|()| Woken::Writable),
+            () = events(&mut self.subscription, sends_events) => Ok(Woken::Events),
+            reply = written(&mut self.write) => Ok(Woken::Written(reply)),
+            () = resumed(self.hold, &self.shared) => Ok(Woken::Resumed),
+            () = self.shared.clock.sleep_until(deadline.unwrap_or_default()), if deadline.is_some() => {
+                Ok(Woken::Incomplete)
+            }
+            () = close_timeout(&self.shared), if !open => Ok(Woken::CloseTimeout),
+        }
+    }
+
+    /// Whether only a request or an event can come next.
+    fn is_idle(&self) -> bool {
+        self.write.is_none() && self.hold.is_none() && self.output.is_empty()
+    }
+
+    pub(super) fn react(&mut self, woken: Woken, stream: &Stream) -> io::Result<()> {
+        match woken {
+            Woken::Readable => match self.input.read(stream)? {
+                Read::Bytes(count) => {
+                    self.shared.counters.input(count);
+                    if self.hold.is_none() {
+                        self.deferred_since = None;
+                    }
+                }
+                Read::Nothing => {}
+                Read::End if matches!(self.hold, Some(Hold::Pause(_))) => self.phase = Phase::Closed,
+                Read::End => self.phase = Phase::Finishing(None),
+            },
+            // The next step sends and delivers.
+            Woken::Writable | Woken::Events | Woken::Resumed => {}
+            Woken::Killed | Woken::CloseTimeout => self.phase = Phase::Closed,
+            Woken::Written(reply) => self.written(reply),
+            Woken::Incomplete if self.securing_since.is_some() => {
+                let limit_ms = self.shared.options.handshake_ms;
+                let id = self.registration.id();
+                info!(target: "cfgserver::server", id, limit_ms, "connection closed: no TLS handshake");
+                self.phase = Phase::Closed;
+            }
+            Woken::Incomplete => {
+                let limit_ms = self.shared.options.half_frame_ms;
+                let id = self.registration.id();
+                info!(target: "cfgserver::server", id, limit_ms, "connection closed: incomplete request");
+                let error = format!("ERR Protocol error: request not complete after {limit_ms} ms");
+                self.phase = Phase::Finishing(Some(error));
+            }
+            Woken::Draining if self.input.has_received() => self.phase = Phase::Finishing(None),
+            Woken::Draining => self.phase = Phase::Reset,
+        }
+        Ok(())
+    }
+
+    /// Replies to a wrong password after a while; later requests of this connection wait for that.
+    pub(super) fn reply_later(&mut self, reply: Reply) {
+        let over = self.shared.hold_back_login(self.session.peer());
+        self.reply_after(None, async move {
+            over.await;
+            (reply, 0)
+        });
+    }
+
+    /// Sends a reply that another thread makes; later requests of this connection wait for that.
+    pub(super) fn survey(&mut self, survey: Survey) {
+        let made = self.shared.clone().survey(survey);
+        self.reply_after(
+            None,
+            async move { (made.await.unwrap_or(Reply::error(errors::LOADING)), 0) },
+        );
+    }
+
+    /// Sends a document with what the leader adds; later requests of this connection wait for that.
+    pub(super) fn document(&mut self, made: Survey, whole: Whole) {
+        let deputy = self.session.deputy(self.shared.clock.now());
+        let made = self.shared.clone().whole(deputy, made, whole);
+        self.reply_after(None, async move { (made.await, 0) });
+    }
+
+    /// Sends a reply once it is there; later requests of this connection wait for that. `monitors`: the group that the
+    /// request monitors.
+    pub(super) fn reply_after(
+        &mut self,
+        monitors: Option<GroupName>,
+        reply: impl Future<Output = DatedReply> + Send + 'static,
+    ) {
+        self.write = Some(PendingWrite {
+            stage: WriteStage::Running(Box::pin(reply)),
+            monitors,
+            held_event: None,
+        });
+    }
+
+    /// Takes the reply to a write. On a subscriber the next step sends it, in order with the events of that write.
+    fn written(&mut self, reply: DatedReply) {
+        if let Some(write) = &mut self.write {
+            write.stage = WriteStage::Done(reply);
+        }
+        if self.subscription.is_none() {
+            self.reply_to_write();
+        }
+    }
+}
+
+/// Resolves when there is an event, if events can be sent now, and always when the subscription is closed.
+async fn events(subscription: &mut Option<Subscription>, sends_events: bool) {
+    match subscription {
+        Some(subscription) if sends_events => subscription.ready().await,
+        Some(subscription) => subscription.closed().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Resolves when a closing connection made no progress for too long: the client may have stopped reading.
+async fn close_timeout(shared: &Shared) {
+    let limit = if shared.tasks.stopping().is_cancelled() {
+        DRAIN_LIMIT
+    } else {
+        Duration::from_millis(shared.options.half_frame_ms)
+    };
+    tokio::time::sleep(limit).await;
+}
+
+async fn resumed(hold: Option<Hold>, shared: &Shared) {
+    match hold {
+        Some(hold) => hold.over(shared).await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn written(write: &mut Option<PendingWrite>) -> DatedReply {
+    match write {
+        Some(PendingWrite {
+            stage: WriteStage::Running(reply),
+            ..
+        }) => reply.await,
+        _ => std::future::pending().await,
+    }
+}

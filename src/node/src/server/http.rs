@@ -1,0 +1,235 @@
+//! Connections for monitoring, by HTTP/1.1. Each path is a request that clients can send by RESP too (`cfgserver_api::http`).
+//!
+//! They do not count as clients: a node that has too many clients must still say so. No connection keeps a place that another
+//! needs, and each request logs in by itself.
+//!
+//! Full: one connection more than [`CONNECTIONS_MAX`] ends the oldest.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use cfgserver_api::commands::{Effect, Local, Session, dispatch};
+use cfgserver_api::http::{Format, HttpRequest, HttpResponse, Method, NodePage, Route};
+use cfgserver_api::view::ListenerMode;
+use cfgserver_io::net::{Stream, Unmet};
+use cfgserver_leader::messages::Requester;
+use cfgserver_model::access::Reason;
+use cfgserver_model::resp::{Reply, Request};
+use cfgserver_state::sentinel::errors::{self, ReplyKind};
+use tracing::debug;
+
+use super::Shared;
+use super::local::with_random_bytes;
+use super::over_limit::Slot;
+use super::socket::{address_text, close, write};
+
+pub const CONNECTIONS_MAX: usize = 128;
+/// How long a connection may be idle between two requests. Prometheus asks once a minute at least.
+const IDLE: Duration = Duration::from_secs(150);
+/// How long a client may take to send a request, and how long to read the response.
+const TRANSFER: Duration = Duration::from_secs(10);
+
+/// Serves a connection until it ends, or a newer one needs its place.
+pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<Shared>) {
+    let served = tokio::select! {
+        biased;
+        () = slot.revoked().cancelled() => Ok(()),
+        served = serve_requests(&stream, &shared) => served,
+    };
+    if let Err(error) = served {
+        debug!(target: "cfgserver::server", %error, "HTTP connection lost");
+    }
+}
+
+async fn serve_requests(stream: &Stream, shared: &Arc<Shared>) -> io::Result<()> {
+    let stopping = shared.tasks.stopping();
+    let mut input = BytesMut::new();
+    // The first request is due at once, and before it the TLS handshake.
+    let mut idle = TRANSFER;
+    loop {
+        let received = tokio::select! {
+            biased;
+            received = receive(stream, &mut input, idle, shared) => received?,
+            () = stopping.cancelled() => return Ok(()),
+        };
+        let (method, keeps_open, response) = match received {
+            None => return Ok(()),
+            Some(Ok(request)) => {
+                let keeps_open = request.keeps_open && !stopping.is_cancelled();
+                let response = respond(&request, stream, shared).await;
+                (request.method, keeps_open, compressed(response, &request, shared).await)
+            }
+            Some(Err(response)) => {
+                let refusal = refusal_of_all_but_probes(stream, "");
+                (Method::Get, false, refusal.unwrap_or(response))
+            }
+        };
+        let sent = tokio::time::timeout(TRANSFER, send(stream, method, keeps_open, response, shared));
+        sent.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        if !keeps_open {
+            close(stream, shared).await;
+            return Ok(());
+        }
+        idle = IDLE;
+    }
+}
+
+/// The next request, or the response to what is none; `None` when the client has left or sends nothing.
+async fn receive(
+    stream: &Stream,
+    input: &mut BytesMut,
+    idle: Duration,
+    shared: &Shared,
+) -> io::Result<Option<Result<HttpRequest, HttpResponse>>> {
+    let begun = async {
+        while input.is_empty() {
+            if !read(stream, input, shared).await? {
+                return Ok(false);
+            }
+        }
+        io::Result::Ok(true)
+    };
+    if !tokio::time::timeout(idle, begun).await.unwrap_or(Ok(false))? {
+        return Ok(None);
+    }
+    let complete = async {
+        loop {
+            match HttpRequest::take(input).transpose() {
+                Some(taken) => return Ok(Some(taken)),
+                None if !read(stream, input, shared).await? => return Ok(None),
+                None => {}
+            }
+        }
+    };
+    tokio::time::timeout(TRANSFER, complete).await.unwrap_or(Ok(None))
+}
+
+/// Waits for more bytes. Returns whether the client still sends.
+async fn read(stream: &Stream, input: &mut BytesMut, shared: &Shared) -> io::Result<bool> {
+    stream.readable().await?;
+    let count = stream.take_arrived(input)?;
+    shared.counters.input(count.unwrap_or(0));
+    Ok(count != Some(0))
+}
+
+async fn send(
+    stream: &Stream,
+    method: Method,
+    keeps_open: bool,
+    response: HttpResponse,
+    shared: &Shared,
+) -> io::Result<()> {
+    let head = response.head(keeps_open);
+    let mut body = response.into_body();
+    if method == Method::Head {
+        body.clear();
+    }
+    let mut output = head.as_bytes().chain(body);
+    while output.has_remaining() || stream.has_unsent() {
+        stream.writable().await?;
+        write(stream, &mut output, shared)?;
+    }
+    Ok(())
+}
+
+/// The response to a client that lacks TLS or a certificate, unless a probe needs neither. Comes before the login, which such a
+/// client may have sent in clear text.
+fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpResponse> {
+    let reason = match stream.unmet()? {
+        Unmet::Tls => "this port speaks TLS",
+        Unmet::Certificate => "this needs a client certificate (tls-auth-clients)",
+    };
+    Some(HttpResponse::only_probes(target, reason))
+}
+
+/// Compresses the response for a client that can read that. Large ones take a while.
+async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<Shared>) -> HttpResponse {
+    if !request.takes_gzip {
+        return response;
+    }
+    let plain = response.clone();
+    let compress = async move { response.compressed() };
+    shared
+        .surveys
+        .run(&shared.tasks, "survey", compress)
+        .await
+        .unwrap_or(plain)
+}
+
+async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<Shared>) -> HttpResponse {
+    let route = Route::of(&request.target);
+    let is_for_probes = matches!(&route, Ok(Route::Node(page)) if page.is_for_probes());
+    if !is_for_probes && let Some(refusal) = refusal_of_all_but_probes(stream, &request.target) {
+        return refusal;
+    }
+    let (question, format, whole) = match route {
+        Ok(Route::Ask(question, format)) => (question, format, None),
+        Ok(Route::AskAll(question, whole)) => (question, Format::Json, Some(whole)),
+        Ok(Route::Node(NodePage::Index)) if request.prefers_html => return HttpResponse::page(),
+        Ok(Route::File(file)) => return file,
+        Ok(Route::Node(page)) => return HttpResponse::of_node(page, &shared.board.status()),
+        Err(response) => return response,
+    };
+    let (peer, local) = (address_text(stream.peer_addr()), address_text(stream.local_addr()));
+    let mut session = Session::new(ListenerMode::Default, 0, peer, local, shared.clock.now());
+    if let Some((name, password)) = &request.login {
+        let login = Request(vec![b"AUTH".as_slice().into(), name.clone(), password.clone()]);
+        let reply = shared.ask(&mut session, &login).await;
+        if matches!(reply, Reply::Error(_)) {
+            return HttpResponse::of_reply(reply, format);
+        }
+    }
+    let reply = match whole {
+        None => shared.ask(&mut session, &question).await,
+        Some(whole) => shared.ask_whole(&mut session, &question, whole).await,
+    };
+    let is_anonymous = request.login.is_none()
+        && matches!(&reply, Reply::Error(error) if ReplyKind::of(error) == ReplyKind::NotPermitted);
+    let response = HttpResponse::of_reply(reply, format);
+    match is_anonymous {
+        true => response.asking_for_login(),
+        false => response,
+    }
+}
+
+impl Shared {
+    /// Carries a request out, and returns its reply.
+    pub(super) async fn ask(self: &Arc<Self>, session: &mut Session, request: &Request) -> Reply {
+        self.counters.command();
+        let (mut effect, users) =
+            self.look(|view| (dispatch(session, view, request), view.state.header().users_changed));
+        let reply = loop {
+            effect = match effect {
+                Effect::Reply(reply) | Effect::Close(reply) => break reply,
+                // The user was deleted.
+                Effect::Drop => break Reply::error(errors::LOGIN_REQUIRED),
+                Effect::Random(render) => break with_random_bytes(render),
+                Effect::Survey(survey) | Effect::Document { made: survey, .. } => {
+                    let made = self.clone().survey(survey).await;
+                    break made.unwrap_or(Reply::error(errors::LOADING));
+                }
+                Effect::Write { write, render } => {
+                    let requester = Requester {
+                        users: Some(users),
+                        by: Some(Arc::new(session.author())),
+                    };
+                    break render(self.writes.write(write, requester).await);
+                }
+                Effect::Local { act, then } => {
+                    let wrong_password = matches!(&act, Local::Denied(denial) if denial.reason == Reason::Login);
+                    self.act(act, session.peer());
+                    if wrong_password {
+                        self.hold_back_login(session.peer()).await;
+                    }
+                    *then
+                }
+            };
+        };
+        if matches!(reply, Reply::Error(_)) {
+            self.counters.error_reply();
+        }
+        reply
+    }
+}

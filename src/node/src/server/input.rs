@@ -1,0 +1,90 @@
+//! The incoming half of a connection: buffered bytes, and the requests decoded from them.
+
+use std::io;
+
+use bytes::BytesMut;
+use cfgserver_io::net::Stream;
+use cfgserver_model::Instant;
+use cfgserver_model::resp::{Decoder, Limits, ProtocolError, Request};
+
+/// An empty buffer that is larger than this is freed, so that idle connections hold no memory.
+const KEEP_BYTES: usize = 4 << 10;
+
+/// Bytes that were read from a connection and not decoded yet.
+pub(super) struct Input {
+    decoder: Decoder,
+    bytes: BytesMut,
+    incomplete_since: Option<Instant>,
+    /// The buffered bytes hold no further complete request.
+    exhausted: bool,
+    has_received: bool,
+}
+
+pub(super) enum Read {
+    Bytes(usize),
+    Nothing,
+    /// The client has closed its sending side.
+    End,
+}
+
+impl Input {
+    pub(super) fn new(limits: Limits) -> Self {
+        Self {
+            decoder: Decoder::new(limits),
+            bytes: BytesMut::new(),
+            incomplete_since: None,
+            exhausted: true,
+            has_received: false,
+        }
+    }
+
+    pub(super) fn set_limits(&mut self, limits: Limits) {
+        self.decoder.set_limits(limits);
+    }
+
+    /// Reads once from the socket, without waiting.
+    pub(super) fn read(&mut self, stream: &Stream) -> io::Result<Read> {
+        Ok(match stream.take_arrived(&mut self.bytes)? {
+            None => Read::Nothing,
+            Some(0) => Read::End,
+            Some(count) => {
+                self.exhausted = false;
+                self.has_received = true;
+                Read::Bytes(count)
+            }
+        })
+    }
+
+    /// The next request; `None` when it is not complete.
+    pub(super) fn next(&mut self, now: Instant) -> Result<Option<Request>, ProtocolError> {
+        let request = self.decoder.decode(&mut self.bytes)?;
+        self.exhausted = request.is_none();
+        if request.is_some() || !self.decoder.is_partial(&self.bytes) {
+            self.incomplete_since = None;
+        } else if self.incomplete_since.is_none() {
+            self.incomplete_since = Some(now);
+        }
+        if self.bytes.is_empty() && self.bytes.capacity() > KEEP_BYTES {
+            self.bytes = BytesMut::new();
+        }
+        Ok(request)
+    }
+
+    /// Since when the last request has been incomplete; [`Input::next`] updates it.
+    pub(super) fn incomplete_since(&self) -> Option<Instant> {
+        self.incomplete_since
+    }
+
+    /// Whether the next request needs another read.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.exhausted
+    }
+
+    pub(super) fn has_received(&self) -> bool {
+        self.has_received
+    }
+
+    pub(super) fn into_bytes(self) -> BytesMut {
+        self.bytes
+    }
+}

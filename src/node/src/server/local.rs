@@ -1,0 +1,94 @@
+//! Carries out the effects of a request that concern only this node.
+
+use std::sync::Arc;
+
+use cfgserver_api::commands::{Local, RenderRandom};
+use cfgserver_api::view::Files;
+use cfgserver_io::{lock, random, telemetry};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::runtime_settings::RuntimeSetting;
+use cfgserver_state::sentinel::errors;
+use tracing::{debug, info, warn};
+
+use super::Shared;
+use crate::board::Board;
+
+impl Shared {
+    /// Carries out `act`; `peer` is the client that requested it.
+    pub(super) fn act(&self, act: Local, peer: &str) {
+        let now = self.clock.now();
+        match act {
+            Local::Disconnect(ids) => {
+                let count = self.registry.kill(&ids);
+                info!(target: "cfgserver::server", client = peer, count, "connections closed by CLIENT KILL");
+            }
+            Local::Pause { until, held } => {
+                info!(target: "cfgserver::server", client = peer, ms = until.since(now), ?held, "clients paused");
+                self.pauses.begin(until, held, now);
+            }
+            Local::Unpause => self.pauses.end(),
+            Local::Denied(denial) => {
+                let (reason, user) = (denial.reason.name(), &denial.user);
+                debug!(target: "cfgserver::server", client = peer, reason, user, object = denial.object, "denied");
+                self.counters.denied(denial.reason);
+                self.registry.denial_log().note(*denial, now);
+            }
+            Local::Proxy(report, rest_ms) => lock(&self.board.known_proxies).report_resting(*report, rest_ms, now),
+            Local::ForgetDenials => self.registry.denial_log().clear(),
+            Local::ShutDown => {
+                info!(target: "cfgserver::server", client = peer, "shutdown requested");
+                self.stop_requested.cancel();
+            }
+            Local::Hello(hello) => {
+                let (id, address) = (hello.id.clone(), hello.address);
+                let state = self.board.state();
+                let group = state.group(hello.group).map(|group| group.name.clone());
+                if self.board.note_hello(hello, now)
+                    && let Some(group) = group
+                {
+                    warn!(
+                        target: "cfgserver::server", %group, sentinel = %address, id,
+                        "a Sentinel that is not ours watches this group and may fail it over: nothing is adopted from it"
+                    );
+                }
+            }
+            Local::Configure(runtime_settings) => {
+                self.board.configure(&runtime_settings);
+                for setting in runtime_settings {
+                    info!(target: "cfgserver::server", client = peer, ?setting, "runtime setting changed");
+                    if let RuntimeSetting::Log(level) = setting {
+                        telemetry::set(level);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The reply to a request that needs random bytes.
+pub(super) fn with_random_bytes(render: RenderRandom) -> Reply {
+    match random::bytes() {
+        Ok(bytes) => render(&bytes),
+        Err(error) => errors::refused(error),
+    }
+}
+
+/// Bytes of one reply with lost writes.
+const PART_BYTES: usize = 1 << 20;
+
+/// The local file system: scripts, and lost writes.
+pub(super) struct Disk(pub(super) Arc<Board>);
+
+impl Files for Disk {
+    fn is_executable(&self, path: &str) -> bool {
+        let permitted = rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok();
+        permitted && std::fs::metadata(path).is_ok_and(|found| found.is_file())
+    }
+
+    fn lost_writes(&self, file: &str, offset: u64) -> Result<Vec<u8>, String> {
+        let folder = self.0.lost_writes();
+        let folder = folder.ok_or("this node saves none: start it with --lost-writes-dir")?;
+        let part = folder.read(file, offset, PART_BYTES);
+        part.map_err(|error| format!("cannot read {file}: {error}"))
+    }
+}

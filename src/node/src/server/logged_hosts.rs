@@ -1,0 +1,45 @@
+//! Limits log lines about clients: one a minute for each host.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use cfgserver_io::lock;
+use cfgserver_model::{Age, Instant};
+
+/// A host is named again after this time.
+const EVERY_MS: Age = 60_000;
+/// Hosts that are remembered. Full: further ones are not logged until a minute has passed for others.
+const HOSTS_MAX: usize = 1024;
+
+/// When each host was named last.
+#[derive(Default)]
+pub(super) struct LoggedHosts(Mutex<BTreeMap<String, Instant>>);
+
+impl LoggedHosts {
+    /// Whether a line about this host may be logged now.
+    pub(super) fn is_due(&self, host: &str, now: Instant) -> bool {
+        let mut hosts = lock(&self.0);
+        hosts.retain(|_, at| now.since(*at) < EVERY_MS);
+        if hosts.contains_key(host) || hosts.len() >= HOSTS_MAX {
+            return false;
+        }
+        hosts.insert(host.to_owned(), now);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_named_once_a_minute() {
+        let hosts = LoggedHosts::default();
+        let start = Instant(1_000_000);
+        let due = |host: &str, ms| hosts.is_due(host, start.plus(ms));
+        assert!(due("10.0.0.1", 0) && !due("10.0.0.1", 59_999) && due("10.0.0.2", 59_999));
+        assert!(due("10.0.0.1", 60_000) && !due("10.0.0.2", 60_000));
+        let others = (0..2 * HOSTS_MAX).filter(|host| due(&format!("host-{host}"), 70_000));
+        assert_eq!(others.count(), HOSTS_MAX - 2);
+    }
+}

@@ -1,0 +1,121 @@
+//! Connections beyond the limit: the first request is read, and decides whether the connection is served or refused.
+//!
+//! Other nodes may use the whole reserve, and operators on this machine half of it. Every other client gets an error
+//! reply and is closed. A connection is not closed in order before its first request was read, because old proxies exit
+//! then. The reserve is not for the port of old proxies: they run on the same machine and send the requests that
+//! operators send.
+//!
+//! Full: the number of these connections is bounded by [`Slots`].
+
+mod slots;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_api::view::ListenerMode;
+use cfgserver_io::net::Stream;
+use cfgserver_model::Age;
+use cfgserver_model::resp::{ProtocolError, Request};
+pub use slots::SLOTS_PER_WAITING;
+pub(super) use slots::{Slot, Slots};
+
+use super::classify::is_for_operators;
+use super::input::{Input, Read};
+use super::registry::{ConnectionKind, Registration};
+use super::socket::{close_with, reset};
+use super::{Shared, connection};
+
+const REFUSAL: &str = "ERR max number of clients reached";
+/// An old proxy sends its first request sooner than this. A connection that is silent for longer is no old proxy: it
+/// gets the error reply instead of a reset.
+const SILENT_MS: Age = 100;
+
+enum First {
+    Request(Request),
+    /// The bytes are no request.
+    Malformed(ProtocolError),
+    /// No request arrived in time.
+    Silence,
+    Disconnected,
+}
+
+/// Waits for the first request, then serves the connection or refuses it.
+pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot: Slot, shared: Arc<Shared>) {
+    let accepted = shared.clock.now();
+    let mut input = Input::new(shared.options.limits);
+    let first = first_request(&stream, &mut input, &slot, &shared).await;
+    let refusal = match first {
+        First::Disconnected => return,
+        First::Silence if !input.has_received() && shared.clock.now().since(accepted) < SILENT_MS => {
+            shared.counters.rejected();
+            return reset(stream);
+        }
+        First::Silence => REFUSAL.to_owned(),
+        First::Malformed(error) => format!("ERR Protocol error: {error}"),
+        First::Request(request) => match register(&request, &stream, listener_mode, &shared) {
+            Some(registration) => {
+                drop(slot);
+                return connection::serve_from(stream, listener_mode, registration, (input, request), shared).await;
+            }
+            None => REFUSAL.to_owned(),
+        },
+    };
+    shared.counters.rejected();
+    slot.begin_closing();
+    tokio::select! {
+        biased;
+        () = close_with(&stream, &refusal, &shared) => {}
+        () = slot.revoked().cancelled() => {}
+    }
+}
+
+async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: &Shared) -> First {
+    let limit = Duration::from_millis(shared.options.over_limit_ms);
+    let stopping = shared.tasks.stopping();
+    tokio::select! {
+        // The request first: one that has arrived is answered, even if the wait ends at the same time.
+        biased;
+        first = read_request(stream, input, shared) => first.unwrap_or(First::Disconnected),
+        () = tokio::time::sleep(limit) => First::Silence,
+        () = slot.revoked().cancelled() => First::Silence,
+        () = stopping.cancelled() => First::Silence,
+    }
+}
+
+async fn read_request(stream: &Stream, input: &mut Input, shared: &Shared) -> io::Result<First> {
+    loop {
+        match input.next(shared.clock.now()) {
+            Ok(Some(request)) => return Ok(First::Request(request)),
+            Ok(None) => {}
+            Err(error) => return Ok(First::Malformed(error)),
+        }
+        stream.readable().await?;
+        match input.read(stream)? {
+            Read::Bytes(count) => shared.counters.input(count),
+            Read::Nothing => {}
+            Read::End => return Ok(First::Disconnected),
+        }
+    }
+}
+
+/// Registers the connection, if its first request gives it access to the reserve or another connection has ended
+/// meanwhile.
+fn register(request: &Request, stream: &Stream, listener_mode: ListenerMode, shared: &Shared) -> Option<Registration> {
+    let kind = if listener_mode == ListenerMode::LegacyProxy {
+        ConnectionKind::Client
+    } else if shared.peers.is_peer_request(request.name()) {
+        ConnectionKind::Peer
+    } else if is_for_operators(request) && is_local(stream) {
+        ConnectionKind::Operator
+    } else {
+        ConnectionKind::Client
+    };
+    shared.registry.register(kind)
+}
+
+fn is_local(stream: &Stream) -> bool {
+    stream
+        .peer_addr()
+        .is_ok_and(|address| address.ip().to_canonical().is_loopback())
+}

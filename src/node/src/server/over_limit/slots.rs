@@ -1,0 +1,152 @@
+//! Bounds the connections beyond the limit, because each needs a file descriptor that the database or the probe may
+//! need.
+//!
+//! Such a connection first waits for its request, then it is closing: it is still read for a moment, so that the client
+//! receives the refusal. At most `max` connections are in each of the two states; one more ends the oldest of that
+//! state.
+//!
+//! Full: while connections arrive faster than these end, no further one is accepted.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use cfgserver_io::lock;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+/// Slots for each connection that may wait: one that waits, one that is closing, and one whose task is just ending.
+pub const SLOTS_PER_WAITING: usize = 3;
+
+pub(crate) struct Slots {
+    max: usize,
+    free: Arc<Semaphore>,
+    queues: Mutex<Queues>,
+}
+
+#[derive(Default)]
+struct Queues {
+    last_id: u64,
+    waiting: Queue,
+    closing: Queue,
+}
+
+/// The connections in one state, the oldest first.
+#[derive(Default)]
+struct Queue(VecDeque<(u64, CancellationToken)>);
+
+/// The slot of one connection; free again when it is dropped.
+pub(crate) struct Slot {
+    id: u64,
+    revoked: CancellationToken,
+    slots: Arc<Slots>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Slots {
+    /// Slots for `max` connections that wait, and as many that are closing.
+    pub(crate) fn new(max: usize) -> Self {
+        Self {
+            max,
+            free: Arc::new(Semaphore::new(SLOTS_PER_WAITING * max.max(1))),
+            queues: Mutex::default(),
+        }
+    }
+
+    /// Waits for a free slot, and takes it for a connection that waits for its first request. `None` never happens
+    /// while the server exists.
+    pub(crate) async fn enter(self: &Arc<Self>) -> Option<Slot> {
+        let permit = self.free.clone().acquire_owned().await.ok()?;
+        let mut queues = self.lock();
+        queues.last_id += 1;
+        let id = queues.last_id;
+        let revoked = queues.waiting.push(id, self.max);
+        Some(Slot {
+            id,
+            revoked,
+            slots: self.clone(),
+            _permit: permit,
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queues> {
+        lock(&self.queues)
+    }
+}
+
+impl Queue {
+    /// Adds a connection. If there are more than `max` then, the oldest one is revoked.
+    fn push(&mut self, id: u64, max: usize) -> CancellationToken {
+        let revoked = CancellationToken::new();
+        self.0.push_back((id, revoked.clone()));
+        if self.0.len() > max
+            && let Some((_, oldest)) = self.0.pop_front()
+        {
+            oldest.cancel();
+        }
+        revoked
+    }
+
+    fn remove(&mut self, id: u64) {
+        self.0.retain(|(other, _)| *other != id);
+    }
+}
+
+impl Slot {
+    /// Cancelled when a newer connection needs the slot.
+    pub(crate) fn revoked(&self) -> &CancellationToken {
+        &self.revoked
+    }
+
+    /// Moves the connection from waiting to closing. [`Slot::revoked`] is another token afterwards.
+    pub(super) fn begin_closing(&mut self) {
+        let mut queues = self.slots.lock();
+        queues.waiting.remove(self.id);
+        self.revoked = queues.closing.push(self.id, self.slots.max);
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut queues = self.slots.lock();
+        queues.waiting.remove(self.id);
+        queues.closing.remove(self.id);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn revoked(slots: &[Slot]) -> Vec<bool> {
+        slots.iter().map(|slot| slot.revoked().is_cancelled()).collect()
+    }
+
+    #[tokio::test]
+    async fn one_connection_too_many_revokes_the_oldest_slot_of_its_state() {
+        let slots = Arc::new(Slots::new(2));
+        let mut taken = Vec::new();
+        for _ in 0..3 {
+            taken.push(slots.enter().await.unwrap());
+        }
+        assert_eq!(revoked(&taken), [true, false, false]);
+        taken.iter_mut().for_each(Slot::begin_closing);
+        assert_eq!(revoked(&taken), [true, false, false]);
+        drop(taken);
+        assert!(slots.lock().waiting.0.is_empty() && slots.lock().closing.0.is_empty());
+    }
+
+    #[tokio::test]
+    async fn no_slot_is_free_until_a_task_has_ended() {
+        let slots = Arc::new(Slots::new(1));
+        let mut taken = Vec::new();
+        for _ in 0..SLOTS_PER_WAITING {
+            taken.push(slots.enter().await.unwrap());
+        }
+        assert!(slots.enter().now_or_never().is_none());
+        taken.pop();
+        assert!(slots.enter().now_or_never().is_some());
+    }
+}

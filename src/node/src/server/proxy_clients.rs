@@ -1,0 +1,34 @@
+//! Which clients may connect to the port for old proxies.
+
+use std::net::IpAddr;
+
+use cfgserver_model::{Instant, Networks};
+use tracing::warn;
+
+use super::logged_hosts::LoggedHosts;
+
+/// The clients that `proxy-allow` names.
+pub(super) struct ProxyClients {
+    /// `None`: all.
+    allowed: Option<Networks>,
+    logged: LoggedHosts,
+}
+
+impl ProxyClients {
+    pub(super) fn new(allowed: Option<Networks>) -> Self {
+        Self {
+            allowed,
+            logged: LoggedHosts::default(),
+        }
+    }
+
+    /// Whether a client may connect. Logs a refused one.
+    pub(super) fn admits(&self, client: IpAddr, now: Instant) -> bool {
+        let client = client.to_canonical();
+        let admitted = self.allowed.as_ref().is_none_or(|allowed| allowed.contains(client));
+        if !admitted && self.logged.is_due(&client.to_string(), now) {
+            warn!(target: "cfgserver::server", %client, "connection to proxy-listen refused: not in proxy-allow");
+        }
+        admitted
+    }
+}

@@ -1,0 +1,336 @@
+//! The open connections: their limit, their close signals, and the lines of CLIENT LIST.
+
+mod users;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use cfgserver_api::view::Clients;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_model::Instant;
+use cfgserver_model::access::{DenialLog, LoggedDenial, Login};
+use users::KnownUsers;
+
+use super::ServerOptions;
+use super::close_signal::CloseSignal;
+use super::topics::{TopicCounts, Topics};
+
+pub(super) struct Registry {
+    clock: Clock,
+    inner: Mutex<Inner>,
+    denials: Mutex<DenialLog>,
+}
+
+#[derive(Default)]
+struct Inner {
+    connections_max: usize,
+    /// How many of them are kept for other nodes and operators.
+    reserve: usize,
+    /// Registered connections. One that was killed counts until its task has ended.
+    connected: usize,
+    last_id: u64,
+    rows: BTreeMap<u64, Row>,
+    close_signals: BTreeMap<u64, Arc<CloseSignal>>,
+    /// The server stops: a connection that is registered now has to finish at once.
+    draining: bool,
+    /// Connections without subscriptions are left out.
+    topics: BTreeMap<u64, Topics>,
+    topic_counts: TopicCounts,
+    /// Connections on the port for old proxies are left out: no client logs in there.
+    logins: BTreeMap<u64, Login>,
+    known_users: KnownUsers,
+}
+
+struct Row {
+    /// The line at the time `at`.
+    line: String,
+    at: Instant,
+    activity: Arc<Mutex<Activity>>,
+}
+
+/// The last request of a connection. It is inserted into the line when CLIENT LIST is called, because writing the whole
+/// line at each request would be slow.
+#[derive(Clone, Copy)]
+struct Activity {
+    at: Instant,
+    request: &'static str,
+}
+
+/// What a connection is for. It decides whether the connection may use the reserve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ConnectionKind {
+    Client,
+    /// A client on this machine that sends requests for operators.
+    Operator,
+    Peer,
+}
+
+impl Registry {
+    pub(super) fn new(clock: Clock, options: ServerOptions) -> Self {
+        let inner = Inner {
+            connections_max: options.connections_max,
+            reserve: options.reserve,
+            ..Inner::default()
+        };
+        Self {
+            clock,
+            inner: Mutex::new(inner),
+            denials: Mutex::default(),
+        }
+    }
+
+    /// Changes the limit and the reserve. Open connections stay open.
+    pub(super) fn set_limit(&self, connections_max: usize, reserve: usize) {
+        let mut inner = self.lock();
+        (inner.connections_max, inner.reserve) = (connections_max, reserve);
+    }
+
+    /// Registers a new connection. `None` when the limit for its kind is reached.
+    pub(super) fn register(self: &Arc<Self>, kind: ConnectionKind) -> Option<Registration> {
+        let mut inner = self.lock();
+        let kept = match kind {
+            ConnectionKind::Client => inner.reserve,
+            ConnectionKind::Operator => inner.reserve / 2,
+            ConnectionKind::Peer => 0,
+        };
+        if inner.connected >= inner.connections_max.saturating_sub(kept) {
+            return None;
+        }
+        inner.connected += 1;
+        inner.last_id += 1;
+        let (id, close_signal) = (inner.last_id, Arc::new(CloseSignal::default()));
+        if inner.draining {
+            close_signal.drain();
+        }
+        inner.close_signals.insert(id, close_signal.clone());
+        let activity = Activity {
+            at: self.clock.now(),
+            request: "NULL",
+        };
+        Some(Registration {
+            id,
+            close_signal,
+            activity: Arc::new(Mutex::new(activity)),
+            registry: self.clone(),
+        })
+    }
+
+    /// Closes these connections. Returns how many of them were open.
+    pub(super) fn kill(&self, ids: &[u64]) -> usize {
+        let mut inner = self.lock();
+        let killed: Vec<_> = ids.iter().filter_map(|id| inner.close_signals.remove(id)).collect();
+        for id in ids {
+            // At once, so that a CLIENT LIST right after CLIENT KILL does not show the connection.
+            inner.rows.remove(id);
+        }
+        drop(inner);
+        killed.iter().for_each(|close_signal| close_signal.kill());
+        killed.len()
+    }
+
+    /// Lets every connection finish because the server stops, also those that are registered later.
+    pub(super) fn drain(&self) {
+        let mut inner = self.lock();
+        inner.draining = true;
+        inner
+            .close_signals
+            .values()
+            .for_each(|close_signal| close_signal.drain());
+    }
+
+    /// Number of channels and of patterns that have subscribers.
+    pub(super) fn topics(&self) -> (u64, u64) {
+        self.lock().topic_counts.len()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        lock(&self.inner)
+    }
+}
+
+impl Inner {
+    fn set_topics(&mut self, id: u64, after: Topics) {
+        let before = self.topics.remove(&id).unwrap_or_default();
+        self.topic_counts.replace(&before, &after);
+        if after != Topics::default() {
+            self.topics.insert(id, after);
+        }
+    }
+}
+
+impl Clients for Registry {
+    fn list(&self) -> String {
+        let now = self.clock.now();
+        let inner = self.lock();
+        inner.rows.values().map(|row| row.line_at(now)).collect()
+    }
+
+    fn count(&self) -> u64 {
+        self.lock().connected as u64
+    }
+
+    fn max(&self) -> u64 {
+        self.lock().connections_max as u64
+    }
+
+    fn subscribers(&self) -> u64 {
+        self.lock().topics.len() as u64
+    }
+
+    fn denials(&self, count: usize) -> Vec<LoggedDenial> {
+        self.denial_log().latest(count)
+    }
+}
+
+impl Row {
+    /// The line with its age, idle time and last request as of `now`.
+    fn line_at(&self, now: Instant) -> String {
+        let activity = *lock(&self.activity);
+        let update = |field: &str| match field.split_once('=') {
+            Some(("age", seconds)) => match seconds.parse::<u64>() {
+                Ok(seconds) => format!("age={}", seconds + now.since(self.at) / 1000),
+                Err(_) => field.to_owned(),
+            },
+            Some(("idle", _)) => format!("idle={}", now.since(activity.at) / 1000),
+            Some(("cmd", _)) => format!("cmd={}", activity.request),
+            _ => field.to_owned(),
+        };
+        let fields = self.line.trim_end_matches('\n').split(' ').map(update);
+        fields.collect::<Vec<_>>().join(" ") + "\n"
+    }
+}
+
+/// The entry of one connection in the registry; removed when it is dropped.
+pub(super) struct Registration {
+    id: u64,
+    close_signal: Arc<CloseSignal>,
+    activity: Arc<Mutex<Activity>>,
+    registry: Arc<Registry>,
+}
+
+impl Registration {
+    pub(super) fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(super) fn close_signal(&self) -> &CloseSignal {
+        &self.close_signal
+    }
+
+    pub(super) fn set_line(&self, line: String) {
+        let row = Row {
+            line,
+            at: self.registry.clock.now(),
+            activity: self.activity.clone(),
+        };
+        let mut inner = self.registry.lock();
+        if inner.close_signals.contains_key(&self.id) {
+            inner.rows.insert(self.id, row);
+        }
+    }
+
+    /// Sets when the last request came, and its name.
+    pub(super) fn set_last_request(&self, (at, request): (Instant, &'static str)) {
+        *lock(&self.activity) = Activity { at, request };
+    }
+
+    pub(super) fn set_topics(&self, topics: Topics) {
+        self.registry.lock().set_topics(self.id, topics);
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let mut inner = self.registry.lock();
+        inner.connected -= 1;
+        inner.rows.remove(&self.id);
+        inner.close_signals.remove(&self.id);
+        inner.logins.remove(&self.id);
+        inner.set_topics(self.id, Topics::default());
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    pub(super) fn registry(connections_max: usize, reserve: usize) -> Arc<Registry> {
+        let options = ServerOptions {
+            connections_max,
+            reserve,
+            ..ServerOptions::default()
+        };
+        Arc::new(Registry::new(Clock::start(), options))
+    }
+
+    fn register_all(registry: &Arc<Registry>, kind: ConnectionKind) -> Vec<Registration> {
+        std::iter::from_fn(|| registry.register(kind)).collect()
+    }
+
+    #[tokio::test]
+    async fn the_reserve_is_for_peers_and_half_of_it_for_operators() {
+        let registry = registry(6, 4);
+        let mut connections = register_all(&registry, ConnectionKind::Client);
+        assert_eq!(connections.len(), 2);
+        connections.extend(register_all(&registry, ConnectionKind::Operator));
+        assert_eq!(connections.len(), 4);
+        connections.extend(register_all(&registry, ConnectionKind::Peer));
+        assert_eq!(connections.len(), 6);
+        connections.truncate(1);
+        assert!(
+            registry.register(ConnectionKind::Client).is_some(),
+            "a closed connection frees its slot"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_lower_limit_closes_no_connection_and_admits_no_new_one() {
+        let registry = registry(6, 1);
+        let mut connections = register_all(&registry, ConnectionKind::Client);
+        registry.set_limit(3, 1);
+        assert_eq!((connections.len(), registry.count()), (5, 5));
+        connections.truncate(2);
+        assert!(registry.register(ConnectionKind::Client).is_none());
+        assert!(registry.register(ConnectionKind::Peer).is_some());
+    }
+
+    #[tokio::test]
+    async fn rows_are_listed_by_id_and_subscribers_counted() {
+        let registry = registry(10, 0);
+        let topics = Topics {
+            channels: ["x".into()].into(),
+            ..Topics::default()
+        };
+        let register = || registry.register(ConnectionKind::Client).unwrap();
+        let (first, second) = (register(), register());
+        second.set_line("id=2 age=0\n".to_owned());
+        second.set_topics(topics.clone());
+        first.set_line("id=1 age=5\n".to_owned());
+        assert_eq!(registry.list(), "id=1 age=5\nid=2 age=0\n");
+        assert_eq!(
+            (registry.count(), registry.subscribers(), registry.topics()),
+            (2, 1, (1, 0))
+        );
+        second.set_topics(topics);
+        assert_eq!((registry.subscribers(), registry.topics()), (1, (1, 0)));
+        drop(second);
+        assert_eq!(
+            (registry.count(), registry.subscribers(), registry.topics()),
+            (1, 0, (0, 0))
+        );
+    }
+
+    #[tokio::test]
+    async fn a_listed_line_has_the_current_age_idle_time_and_request() {
+        let registry = registry(10, 0);
+        let connection = registry.register(ConnectionKind::Client).unwrap();
+        connection.set_line("id=1 name= age=10 idle=0 cmd=NULL\n".to_owned());
+        let later = registry.clock.now().plus(2_999);
+        let line_at = |later| registry.lock().rows[&1].line_at(later);
+        assert_eq!(line_at(later), "id=1 name= age=12 idle=2 cmd=NULL\n");
+        connection.set_last_request((later, "ping"));
+        assert_eq!(line_at(later), "id=1 name= age=12 idle=0 cmd=ping\n");
+    }
+}

@@ -1,0 +1,54 @@
+//! Replies with everything that the node knows. With thousands of groups they take long to make, so they have a thread of their
+//! own: the threads of clients go on answering lookups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_api::commands::{Survey, prepare_metrics, sample_load};
+use cfgserver_api::status::Loads;
+use cfgserver_api::view::View;
+use cfgserver_model::resp::Reply;
+
+use crate::server::Shared;
+
+/// Time between two checks of the age of the metrics.
+const PREPARE_EVERY: Duration = Duration::from_millis(500);
+
+impl Shared {
+    /// Makes the reply when its turn comes: one at a time, so that many clients cannot keep all processors busy. There is
+    /// none only while the node stops.
+    pub(super) async fn survey(self: Arc<Self>, survey: Survey) -> Option<Reply> {
+        let node = self.clone();
+        let made = async move { node.look(survey) };
+        self.surveys.run(&self.tasks, "survey", made).await
+    }
+
+    /// Keeps the metrics of a large fleet ready while they are read.
+    pub(super) async fn keep_metrics(self: Arc<Self>) {
+        let lists = &self.board.lists;
+        // Readers come back soon after a restart.
+        lists.metrics_are_read(self.clock.now());
+        loop {
+            tokio::time::sleep(PREPARE_EVERY).await;
+            if lists.metrics_are_due(&self.board.state(), self.clock.now()) {
+                self.clone().survey(prepare_metrics()).await;
+            }
+        }
+    }
+
+    /// Keeps the curves of the load.
+    pub(super) async fn keep_load(self: Arc<Self>) {
+        loop {
+            let pause_ms = Loads::pause_ms(&self.board.state());
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            self.clone().survey(sample_load()).await;
+        }
+    }
+
+    /// Passes everything that the node knows now.
+    pub(super) fn look<T>(&self, with: impl FnOnce(&View<'_>) -> T) -> T {
+        let (node, state) = self.present();
+        let stats = self.stats(state.revision());
+        with(&self.view(state, &node, &stats, self.clock.now()))
+    }
+}

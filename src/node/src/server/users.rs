@@ -1,0 +1,54 @@
+//! What users mean to connections: closes those whose user was deleted, or may not hear what they subscribe to any more, and
+//! limits the requests of clients that have not logged in. Warns of a port that is open to other machines.
+
+use std::sync::Arc;
+
+use cfgserver_api::commands::Session;
+use cfgserver_model::access::Login;
+use cfgserver_model::resp::Limits;
+use tracing::{info, warn};
+
+use super::Shared;
+
+/// Whether the client can do nothing before it has logged in.
+pub(super) fn must_log_in(session: &Session, shared: &Shared) -> bool {
+    match session.login() {
+        Some(Login::Required) => true,
+        Some(Login::Unsettled) => !shared.board.state().users().default_user().is_open(),
+        _ => false,
+    }
+}
+
+/// The limits of the next request: tight as long as the client has to log in.
+pub(super) fn limits(must_log_in: bool, shared: &Shared) -> Limits {
+    if must_log_in {
+        Limits::BEFORE_LOGIN
+    } else {
+        shared.options.limits
+    }
+}
+
+/// Follows the users of the cluster.
+pub(super) async fn follow(shared: Arc<Shared>) {
+    let (mut revision, mut settled) = (shared.board.watch_revision(), shared.board.watch_settled());
+    let mut exposure = None;
+    loop {
+        let (node, state) = shared.present();
+        if node.ready {
+            let closed = shared.registry.update_users(state.users(), state.revision());
+            if closed > 0 {
+                info!(target: "cfgserver::server", count = closed, "connections closed: their users have changed");
+            }
+            let now = node.exposure(state.users());
+            if let Some(warning) = now.filter(|_| now != exposure) {
+                warn!(target: "cfgserver::server", listen = node.listen, "{warning}");
+            }
+            exposure = now;
+        }
+        tokio::select! {
+            biased;
+            changed = revision.changed() => if changed.is_err() { return },
+            changed = settled.changed() => if changed.is_err() { return },
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! Starts a node and stops it: lower layers start first and stop last.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use cfgserver_api::view::ListenerMode;
+use cfgserver_io::clock::Clock;
+use cfgserver_io::net::TlsPolicy;
+use cfgserver_io::random;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::tls::{Tls, TlsClient};
+use cfgserver_leader::messages::NodeStatus;
+use cfgserver_model::runtime_settings::{Period, RuntimeSetting, RuntimeSettings};
+use cfgserver_raft::consensus::{self, ApplySink, Failure, Formation, Handle, StartOptions, Tuning};
+use cfgserver_raft::peers::Secret;
+use cfgserver_raft::storage::Store;
+use cfgserver_redis::ConnectionLender;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use super::config::{Founding, RunScripts, ServeConfig};
+use super::ports::{Port, Ports};
+use super::status::StatusKeeper;
+use super::wiring::{ToHub, ToLeader};
+use super::{protection, proxies, witness};
+use crate::board::Board;
+use crate::events::Hub;
+use crate::leader::{LeaderParts, LeaderService, RedisLinks, Resolver};
+use crate::probe::{Probe, ProbeParts, ProbeSettings};
+use crate::script_runner::{Runner, RunnerParts, Runs};
+use crate::server::{ConnectionLimit, Server, ServerOptions, ServerParts};
+
+/// How long a stopping leader waits until another node has taken over leadership. That takes four round trips between nodes,
+/// which have up to 200 ms each without any option.
+const HAND_OVER_LIMIT: Duration = Duration::from_millis(900);
+/// How long tasks may take to end after client connections are closed.
+const TASKS_LIMIT: Duration = Duration::from_millis(200);
+/// How long the whole stop may take. Then the process ends anyway: nothing acknowledged is lost, as with kill -9.
+const STOP_LIMIT: Duration = Duration::from_millis(1_900);
+
+pub struct NodeParts {
+    pub config: ServeConfig,
+    pub ports: Ports,
+    pub store: Arc<dyn Store>,
+    /// Where this node remembers the proxies that it knows; `None`: nowhere.
+    pub directory: Option<PathBuf>,
+    /// Random id of its data directory.
+    pub incarnation: String,
+    /// Timeouts and limits of Raft. The limit for writes is taken from the configuration instead.
+    pub tuning: Tuning,
+    /// Connections beyond the limit whose first request is awaited.
+    pub over_limit_max: usize,
+    /// Receives everything that is applied, in addition to the node's own services: for simulations.
+    pub witness: Option<Arc<dyn ApplySink>>,
+}
+
+pub struct Node {
+    tasks: Tasks,
+    board: Arc<Board>,
+    handle: Handle,
+    server: Server,
+}
+
+impl Node {
+    /// Starts Raft, then the services, and accepts clients last.
+    pub async fn start(parts: NodeParts) -> anyhow::Result<Self> {
+        let config = &parts.config;
+        let clock = Clock::start();
+        let tasks = Tasks::default();
+        let tls = Tls::load(config.tls.files.clone())?;
+
+        let board = Arc::new(Board::new(NodeStatus::default()));
+        board.set_runtime_settings(runtime_settings(config));
+        if let Some(folder) = &config.lost_writes {
+            let prepared = folder.prepare();
+            prepared.with_context(|| format!("cannot write in the lost-writes-dir {}", folder.path.display()))?;
+            board.save_lost_writes(folder.clone());
+        }
+        let hub = Arc::new(Hub::with_bound(board.clone(), config.limits.subscriber_queue_bytes));
+        let protected = protection::is_protected(config, parts.store.as_ref(), parts.directory.as_deref())
+            .context("cannot note in the data directory that the new cluster is protected")?;
+        let options = StartOptions {
+            node_id: config.node_id,
+            advertise: config.advertise.to_string(),
+            formation: formation(config),
+            store: parts.store,
+            incarnation: Some(parts.incarnation),
+            clock,
+            tasks: tasks.clone(),
+            sink: Arc::new(ToHub::new(hub.clone(), parts.witness)),
+            secret: cluster_secret(config),
+            tls: config.tls.towards_peers.then(|| TlsClient::new(tls.clone(), "")),
+            tuning: Tuning {
+                round_trip: config.limits.round_trip,
+                write_ms: config.limits.forward.as_millis() as u64,
+                ..parts.tuning
+            },
+        };
+        let (handle, acceptor) = consensus::start(options).await?;
+        let my_id = handle.identity().await.my_id;
+
+        let base = NodeStatus {
+            id: config.node_id,
+            my_id: my_id.clone(),
+            run_id: random::hex::<20>()?,
+            listen: config.listen.to_string(),
+            started: clock.now(),
+            process_id: std::process::id(),
+            config_file: config
+                .config_file
+                .as_ref()
+                .map_or_else(String::new, |path| path.display().to_string()),
+            executable: std::env::current_exe().map_or_else(|_| String::new(), |path| path.display().to_string()),
+            denies_scripts: config.deny_scripts_reconfig,
+            protected,
+            write_ms: config.limits.forward.as_millis() as u64,
+            ..NodeStatus::default()
+        };
+        board.set_status(handle.status(&base));
+
+        let lender = Arc::new(ConnectionLender::default());
+        let leader_api = LeaderService::start(LeaderParts {
+            board: board.clone(),
+            proposals: Arc::new(handle.clone()),
+            links: Arc::new(RedisLinks::new(my_id.clone(), lender.clone(), tls.clone()).of_cluster(board.clone())),
+            names: Arc::new(Resolver),
+            clock,
+            tasks: tasks.clone(),
+            node: config.node_id,
+        });
+        handle.set_desk(leader_api);
+        Runner::start(RunnerParts {
+            hub: hub.clone(),
+            board: board.clone(),
+            leadership: handle.leadership(),
+            clock,
+            tasks: tasks.clone(),
+            runs: runs(config),
+        });
+        let probe = Probe::start(ProbeParts {
+            board: board.clone(),
+            clock,
+            tasks: tasks.clone(),
+            node: config.node_id,
+            my_id,
+            votes: Arc::new(ToLeader::start(handle.clone(), &tasks)),
+            announce: Arc::new(ToHub::new(hub.clone(), None)),
+            lender,
+            tls: tls.clone(),
+            settings: probe_settings(config),
+        })
+        .context("cannot start the thread of the probe")?;
+        tasks.spawn(
+            "status",
+            StatusKeeper {
+                board: board.clone(),
+                handle: handle.clone(),
+                hub: hub.clone(),
+                probe,
+                base,
+                policy: config.read_policy,
+                tls: tls.clone(),
+                clock,
+                tasks: tasks.clone(),
+            }
+            .run(),
+        );
+        if let Some(dir) = parts.directory {
+            proxies::remember(&board, &dir, clock);
+            let saving = proxies::save(board.clone(), dir, clock);
+            tasks.spawn("saved proxies", until(tasks.stopping(), saving));
+        }
+        let sending = proxies::send(board.clone(), handle.clone(), config.node_id, clock);
+        tasks.spawn("proxies", until(tasks.stopping(), sending));
+        let sending = witness::send(board.clone(), handle.clone(), config.node_id, clock);
+        tasks.spawn("witness", until(tasks.stopping(), sending));
+        let listener_mode = if config.strict_sentinel {
+            ListenerMode::StrictSentinel
+        } else {
+            ListenerMode::Default
+        };
+        tasks.spawn("certificates", tls.clone().follow(clock, tasks.stopping()));
+        let policy = if config.tls.is_required {
+            TlsPolicy::Required
+        } else {
+            TlsPolicy::Accepted
+        };
+        let ports = parts.ports;
+        let mut listeners = vec![(ports.main.listen()?.with_tls(&tls, policy), listener_mode)];
+        if let Some(port) = ports.tls {
+            listeners.push((port.listen()?.with_tls(&tls, TlsPolicy::Required), listener_mode));
+        }
+        if let Some(port) = ports.proxy {
+            listeners.push((port.listen()?, ListenerMode::LegacyProxy));
+        }
+        let http = ports.http.map(Port::listen).transpose()?;
+        let server = Server::start(ServerParts {
+            listeners,
+            http: http.map(|listener| listener.with_tls(&tls, policy).checking_each_request()),
+            proxy_allow: config.proxy_allow.clone(),
+            board: board.clone(),
+            hub,
+            writes: Arc::new(handle.clone()),
+            peers: Arc::new(acceptor),
+            clock,
+            tasks: tasks.clone(),
+            options: ServerOptions {
+                over_limit_max: parts.over_limit_max,
+                ..server_options(config)
+            },
+        })?;
+        // As the options were given: with --tls-listen alone, the address of the node is that.
+        let plain = (!config.tls.is_required).then_some(config.listen);
+        let tls = config.tls.listen.or(config.tls.is_required.then_some(config.listen));
+        info!(
+            target: "cfgserver::app", node = config.node_id, listen = shown(plain),
+            tls_listen = shown(tls), proxy_listen = shown(config.proxy_listen), http_listen = shown(config.http_listen), data_dir = %config.data_dir.display(),
+            version = env!("CARGO_PKG_VERSION"), "serving"
+        );
+        Ok(Self {
+            tasks,
+            board,
+            handle,
+            server,
+        })
+    }
+
+    pub fn board(&self) -> &Arc<Board> {
+        &self.board
+    }
+
+    /// Changes the number of connections while the node runs.
+    pub fn connection_limit(&self) -> ConnectionLimit {
+        self.server.connection_limit()
+    }
+
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// Resolves when the node cannot continue and the process must end.
+    pub async fn failed(&self) -> Failure {
+        self.handle.failed().await
+    }
+
+    /// Resolves when a client has sent SHUTDOWN.
+    pub async fn stop_requested(&self) {
+        self.server.stop_requested().await;
+    }
+
+    /// Hands leadership over, answers the requests that were read, and ends all tasks.
+    pub async fn stop(self) {
+        let down = async {
+            if self.handle.leadership().borrow().me {
+                // An error means that no other node can lead. Then the cluster has no leader until this node returns.
+                let _ = tokio::time::timeout(HAND_OVER_LIMIT, self.handle.hand_over(None)).await;
+            }
+            self.server.drain().await;
+            self.tasks.shut_down(TASKS_LIMIT).await;
+            self.handle.shut_down().await;
+        };
+        if tokio::time::timeout(STOP_LIMIT, down).await.is_err() {
+            info!(target: "cfgserver::app", "not all tasks ended in time");
+        }
+        info!(target: "cfgserver::app", "stopped");
+    }
+}
+
+/// Works until the node stops.
+async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
+    stop.run_until_cancelled(work).await;
+}
+
+/// The address for the log, or `none`.
+fn shown(listen: Option<SocketAddr>) -> String {
+    listen.map_or_else(|| "none".to_owned(), |listen| listen.to_string())
+}
+
+fn formation(config: &ServeConfig) -> Formation {
+    match &config.founding {
+        Founding::Alone => Formation::Alone,
+        Founding::Peers(peers) => {
+            Formation::Peers(peers.iter().map(|(id, address)| (*id, address.to_string())).collect())
+        }
+        Founding::Join(seed) => Formation::Join(seed.to_string()),
+    }
+}
+
+/// The secret in all forms that peers may have, the former secret included.
+fn cluster_secret(config: &ServeConfig) -> Option<Secret> {
+    let secrets = [&config.secret, &config.previous_secret].into_iter().flatten();
+    secrets
+        .map(|secret| Secret::new(secret.bytes()).or_as_saved(secret.as_saved()))
+        .reduce(Secret::or_previous)
+}
+
+fn probe_settings(config: &ServeConfig) -> ProbeSettings {
+    ProbeSettings {
+        floor_ms: config.limits.probe_floor.as_millis() as u64,
+        info_every_ms: config.limits.info_every.as_millis() as u64,
+        stall_ms: config.limits.stall.as_millis() as u64,
+        probing: config.probed_by,
+    }
+}
+
+fn runtime_settings(config: &ServeConfig) -> RuntimeSettings {
+    let ms = |period: Duration| period.as_millis() as u64;
+    let mut runtime_settings = RuntimeSettings::default()
+        .configured(Period::Info, ms(config.limits.info_every))
+        .configured(Period::TiltTrigger, ms(config.limits.stall));
+    runtime_settings.set(RuntimeSetting::Log(config.log_level.word()));
+    runtime_settings
+}
+
+/// When this node runs scripts. A node that refuses to set them does not run them either: they are replicated settings,
+/// and a client can have set them on another node.
+fn runs(config: &ServeConfig) -> Runs {
+    match config.run_scripts {
+        _ if config.deny_scripts_reconfig => Runs::Never,
+        RunScripts::Leader => Runs::WhenLeading,
+        RunScripts::Always => Runs::Always,
+    }
+}
+
+fn server_options(config: &ServeConfig) -> ServerOptions {
+    ServerOptions {
+        connections_max: config.limits.connections_max,
+        reserve: config.limits.connections_reserve,
+        half_frame_ms: config.limits.half_frame.as_millis() as u64,
+        ..ServerOptions::default()
+    }
+}

@@ -1,0 +1,119 @@
+//! The status of this node on the board, and the events when other nodes stop or resume responding.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::tls::Tls;
+use cfgserver_leader::messages::{NodeStatus, PeerStatus};
+use cfgserver_model::{Event, EventKind, Group, InstanceRef, NodeId};
+use cfgserver_raft::consensus::Handle;
+use cfgserver_state::State;
+use tracing::{info, warn};
+
+use super::config::ReadPolicy;
+use crate::board::Board;
+use crate::events::Hub;
+use crate::probe::Probe;
+
+/// How often the status is updated. A change of leadership updates it at once.
+const STATUS_EVERY: Duration = Duration::from_millis(50);
+
+pub(super) struct StatusKeeper {
+    pub(super) board: Arc<Board>,
+    pub(super) handle: Handle,
+    pub(super) hub: Arc<Hub>,
+    pub(super) probe: Probe,
+    /// The fields that do not change while the node runs.
+    pub(super) base: NodeStatus,
+    pub(super) policy: ReadPolicy,
+    pub(super) tls: Tls,
+    pub(super) clock: Clock,
+    pub(super) tasks: Tasks,
+}
+
+impl StatusKeeper {
+    pub(super) async fn run(self) {
+        let stopping = self.tasks.stopping();
+        let mut leadership = self.handle.leadership();
+        loop {
+            let before = self.board.status();
+            let cut_off = !self.handle.in_contact();
+            let refuses = cut_off && self.policy == ReadPolicy::Contact;
+            // A starting node has no contact yet: the time counts from when it has caught up.
+            let since = before.out_of_contact.filter(|_| before.ready);
+            self.handle.complain(*lock(&self.board.complaints));
+            let status = NodeStatus {
+                stalled_since: self.probe.stalled_since(),
+                probe_latency: self.probe.latency(),
+                certificates: self.tls.expiry(),
+                cut_off,
+                out_of_contact: refuses.then(|| since.unwrap_or_else(|| self.clock.now())),
+                ..self.handle.status(&self.base)
+            };
+            self.board.set_status(status);
+            // Published after the board is updated, so that subscribers see the new state.
+            self.publish_peer_changes(&before.peers);
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => return,
+                () = tokio::time::sleep(STATUS_EVERY) => {}
+                changed = leadership.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Logs and publishes which other nodes went down or came back since `before`. There is one `+sdown` or `-sdown`
+    /// per group, because Sentinel lists the other Sentinels in each group.
+    fn publish_peer_changes(&self, before: &[PeerStatus]) {
+        for peer in &self.board.status().peers {
+            let known = before.iter().find(|known| known.id == peer.id);
+            let was_down = known.is_some_and(|known| known.down);
+            // A node without any contact may not have been started yet.
+            let had_contact = peer.contact_ms.is_some();
+            let had_contact_before = known.is_some_and(|known| known.contact_ms.is_some());
+            match (was_down, peer.down) {
+                (false, true) if had_contact => {
+                    warn!(target: "cfgserver::app", node = peer.id, silent_ms = peer.contact_ms, "node is down");
+                    self.publish(peer.id, EventKind::Down);
+                }
+                (true, false) => {
+                    info!(target: "cfgserver::app", node = peer.id, "node is up");
+                    if had_contact_before {
+                        self.publish(peer.id, EventKind::NotDown);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn publish(&self, id: NodeId, kind: fn(InstanceRef) -> EventKind) {
+        let state = self.board.state();
+        for event in node_events(&state, id, kind) {
+            self.hub.publish_local(event);
+        }
+    }
+}
+
+/// The events about another node, one for each group.
+fn node_events(state: &State, id: NodeId, kind: fn(InstanceRef) -> EventKind) -> Vec<Event> {
+    let Some(node) = state.nodes().get(&id) else {
+        return Vec::new();
+    };
+    let (host, port) = state.header().shared.told(id, node);
+    let event = |group: &Arc<Group>| Event {
+        revision: None,
+        group: Some(group.id),
+        kind: kind(InstanceRef::Node {
+            group: group.name.clone(),
+            my_id: node.my_id.clone(),
+            host: host.as_str().into(),
+            port: port.as_str().into(),
+            primary: group.primary,
+        }),
+    };
+    state.groups_by_name().map(event).collect()
+}

@@ -1,0 +1,34 @@
+//! Sends the leader the primaries of Redis Clusters that this node misses: a takeover needs more than the leader's own view.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_leader::messages::Write;
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_model::NodeId;
+use cfgserver_raft::consensus::Handle;
+use cfgserver_redis_cluster::MissingReport;
+
+use super::board::Board;
+
+const SEND_EVERY: Duration = Duration::from_millis(500);
+
+/// Runs until the node stops.
+pub(super) async fn send(board: Arc<Board>, handle: Handle, node: NodeId, clock: Clock) {
+    loop {
+        tokio::time::sleep(SEND_EVERY).await;
+        let state = board.state();
+        let is_seen = |name| lock(&board.redis_clusters).picture(name).is_some();
+        // A report without a Redis Cluster would say that all its primaries answer.
+        let mut clusters = state.redis_clusters().peekable();
+        if clusters.peek().is_none() || !clusters.all(|cluster| is_seen(&cluster.name)) {
+            continue;
+        }
+        let missing = lock(&board.redis_clusters).missing_primaries(clock.now());
+        let request = PlannedRequest::Missing(MissingReport { node, missing });
+        // The next report replaces one that was lost.
+        _ = handle.write(Write::Planned(Box::new(request))).await;
+    }
+}

@@ -1,0 +1,136 @@
+//! Groups in every state that is kept.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Abort, Automatic, Failover, FailoverKind, Fault, Fork, Group, GroupConfig, GroupId, GroupOwn, Member, Monitored,
+    Outage, Stage, Switch, Timestamp,
+};
+
+use super::values::{host, member, name, run_id, steps, v4, v6};
+
+/// The same of a group.
+pub(super) fn with_later_settings(mut group: Group) -> Group {
+    group.config.renamed = BTreeMap::from([("config".to_owned(), "secret".to_owned())]);
+    group.config.notification_script = "/bin/tell".to_owned();
+    group.config.client_reconfig_script = "/bin/move".to_owned();
+    group.monitored.host = Some(host());
+    group.switches[0].from_host = Some(host());
+    group.hosts = BTreeMap::from([(v4(1), host())]);
+    group
+}
+
+/// The same, and a member has reported its priority.
+pub(super) fn with_priority(mut group: Group) -> Group {
+    group.members.values_mut().for_each(|member| member.priority = Some(0));
+    group
+}
+
+/// The same, and automatic failover is off for a while.
+pub(super) fn in_maintenance(mut group: Group) -> Group {
+    group.config.automatic = Automatic::OffUntil(Timestamp(1_700_000_000_000));
+    group
+}
+
+/// The same, and the password of its instances is being exchanged.
+pub(super) fn with_other_password(mut group: Group) -> Group {
+    group.config.other_auth_pass = "next secret".to_owned().into();
+    group
+}
+
+/// A group in the middle of a failover.
+pub(super) fn group() -> Group {
+    let at = Timestamp(1_700_000_000_000);
+    Group {
+        id: GroupId(7),
+        name: name("orders"),
+        monitored: Monitored {
+            host: None,
+            address: v4(1),
+            quorum: 2,
+        },
+        own: GroupOwn::default(),
+        config: GroupConfig {
+            auth_user: "user".to_owned(),
+            auth_pass: "secret".to_owned().into(),
+            ..GroupConfig::default()
+        },
+        primary: v4(2),
+        members: BTreeMap::from([(v4(1), Member::default()), (v4(2), member())]),
+        hosts: BTreeMap::new(),
+        other_addresses: BTreeMap::new(),
+        histories: Vec::new(),
+        wish: Some(Arc::new(super::planned::primary_wish())),
+        unproven: false,
+        bridges: BTreeSet::from([v4(1)]),
+        keeper: Some(v4(9)),
+        given_up: BTreeMap::from([(v4(1), at)]),
+        lost: Some(Arc::new(super::history::lost_writes())),
+        epoch: 70_001,
+        config_epoch: 70_000,
+        failover: Some(Failover {
+            by: None,
+            epoch: 70_001,
+            kind: FailoverKind::Automatic,
+            candidate: v4(2),
+            candidate_run_id: run_id('a'),
+            old_primary: v4(1),
+            old_run_id: Some(run_id('b')),
+            opened_at: at,
+            twin: None,
+            stage: Stage::Reconfigure { steps: steps() },
+        }),
+        outage: Some(Outage {
+            since: at,
+            votes: 2,
+            silent_ms: Some(1_000),
+        }),
+        switches: vec![Switch {
+            revision: 290,
+            from: v4(1),
+            from_host: None,
+            to: v4(2),
+            epoch: 70_000,
+            at,
+            automatic: true,
+            fork: Some(Fork {
+                replid: "f".repeat(40).into(),
+                first: 101,
+            }),
+            from_run_id: Some(run_id('b')),
+            to_run_id: None,
+        }],
+        abort: Some(Abort {
+            epoch: 69_999,
+            at,
+            fault: Fault::NoGoodReplica,
+            replicas: BTreeMap::from([(v6(), "never synced".into())]),
+        }),
+        version: 300,
+        created: 12,
+    }
+}
+
+/// A coordinated failover that is given up.
+pub(super) fn undoing(mut group: Group) -> Group {
+    if let Some(failover) = &mut group.failover {
+        failover.kind = FailoverKind::Coordinated;
+        failover.stage = Stage::Undo {
+            fault: Fault::Primary("did not step down in time".into()),
+        };
+    }
+    group
+}
+
+/// The same group one stage earlier, when its address has not changed.
+pub(super) fn promoting(mut group: Group) -> Group {
+    if let Some(failover) = &mut group.failover {
+        failover.stage = Stage::Promote;
+        group.primary = failover.old_primary;
+    }
+    for switch in &mut group.switches {
+        std::mem::swap(&mut switch.from, &mut switch.to);
+    }
+    group
+}

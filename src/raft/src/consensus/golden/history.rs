@@ -1,0 +1,134 @@
+//! The bytes of the history, and of the authors of changes.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Author, By, ClusterId, Loss, LossCount, LostWrites, SavedWrites, Timestamp};
+use cfgserver_state::{
+    AppliedFile, Changed, ChangedValue, Command, Happened, Header, HistoryRecord, ObjectKind, State, SwitchKind,
+    Switched,
+};
+use cfgserver_test_support::golden::Book;
+
+use super::groups::group;
+use super::values::{header, name, v4};
+
+pub(super) fn by() -> By {
+    Some(Arc::new(Author {
+        operator: "admin1@laptop".into(),
+        user: "ops".into(),
+        client: "10.0.0.9".into(),
+        reason: "INC-4711".into(),
+    }))
+}
+
+/// A cluster that a node of this version founds.
+pub(super) fn found() -> Command {
+    Command::Found {
+        cluster: ClusterId("0011".into()),
+        level: 3,
+    }
+}
+
+fn changed() -> Happened {
+    let values = vec![ChangedValue {
+        kind: ObjectKind::Group,
+        option: "quorum".into(),
+        before: Some("2".into()),
+        after: Some("3".into()),
+        names: vec!["orders".into(), "users".into()],
+    }];
+    Happened::Changed(Changed { values, left_out: 1 })
+}
+
+fn switched() -> Happened {
+    Happened::Switched(Switched {
+        group: name("orders"),
+        kind: SwitchKind::Coordinated,
+        from: v4(1),
+        to: Some(v4(2)),
+        outage_ms: Some(1_050),
+        opened_ms: Some(12),
+        promoted_ms: Some(38),
+        followed_ms: Some(1_200),
+        left_behind: 1,
+        lost: Some(Arc::new(lost_writes())),
+        fault: Some("the candidate failed".into()),
+    })
+}
+
+#[test]
+fn records_of_the_history_keep_their_bytes() {
+    let mut book = Book::new(
+        "history.txt",
+        "Records of the history, and what names their authors: MessagePack.",
+    );
+    let at = Timestamp(1_700_000_000_000);
+    let file = AppliedFile {
+        files: vec!["fleet.toml".to_owned()],
+        at: Some(at),
+        by: by(),
+        ..AppliedFile::default()
+    };
+    let header = Header {
+        level: 3,
+        founded: 3,
+        fleet: Some(Arc::new(file)),
+        ..header()
+    };
+    let mut planned = group();
+    if let Some(failover) = &mut planned.failover {
+        failover.by = by();
+    }
+    let key = |kind: &[u8], number: u64| [kind, &number.to_be_bytes()].concat();
+    let record = |what| {
+        rmp_serde::to_vec_named(&HistoryRecord {
+            at,
+            date: None,
+            by: by(),
+            what,
+        })
+        .unwrap()
+    };
+    let records = [
+        ("header", b"h".to_vec(), rmp_serde::to_vec_named(&header).unwrap()),
+        (
+            "group in a planned failover",
+            key(b"g", 7),
+            rmp_serde::to_vec_named(&planned).unwrap(),
+        ),
+        ("change", key(b"y", 280), record(changed())),
+        ("switch", key(b"y", 290), record(switched())),
+    ];
+    for (name, key, value) in &records {
+        let again = |bytes: &[u8]| {
+            let others = records.iter().filter(|(_, other, _)| other != key);
+            let others = others.map(|(_, key, value)| (key.clone(), value.clone()));
+            let state = State::from_records(others.chain([(key.clone(), bytes.to_vec())]));
+            let mut written = state.map_err(std::io::Error::other)?.all_records().into_iter();
+            Ok(written.find(|record| record.key == *key).unwrap().value.unwrap())
+        };
+        book.bytes(&format!("{name}, key"), key);
+        book.record(name, 0, value, again);
+    }
+    book.close();
+}
+
+pub(super) fn lost_writes() -> LostWrites {
+    LostWrites {
+        instance: v4(1),
+        at: Timestamp(1_700_000_000_000),
+        loss: Loss::Counted(LossCount {
+            writes: 7,
+            keys: 5,
+            bytes: 924,
+            at_least: false,
+        }),
+        saved: Some(SavedWrites {
+            node: 2,
+            file: "orders.10.0.0.1-6379.101.resp".into(),
+        }),
+        kept: None,
+        switch: Some(70),
+        run_id: None,
+    }
+}

@@ -1,0 +1,251 @@
+//! The bytes of Redis Clusters: their record, the commands that change it, and the requests about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_leader::fleet::FleetRequest;
+use cfgserver_leader::planned_work::PlannedRequest;
+use cfgserver_model::{
+    ClusterNodeId, ClusterShape, ClusterWork, EarlyEnd, GivenUpMove, HaltedWork, JoiningNode, KnownNode, KnownNodes,
+    Measure, Mode, PromotionKind, Recovery, RedisCluster, RedisClusterConfig, ReplaceAfter, Replacement, Setting,
+    ShardMove, ShardWish, SlotBatch, SlotGoal, SlotMove, SlotPlan, SlotRoute, SlotWork, Slots, Timestamp,
+};
+use cfgserver_redis_cluster::{ClusterAction, ClusterRequest, MissingReport};
+use cfgserver_state::{AppliedRedisCluster, Command, FleetChange, PlannedWorkChange, RedisClusterChange, State};
+use cfgserver_test_support::golden::Book;
+
+use super::values::{header, name, run_id, v4, v6};
+
+const END: Timestamp = Timestamp(1_700_000_000_000);
+
+fn id(digit: &str) -> ClusterNodeId {
+    ClusterNodeId::new(&digit.repeat(40)).unwrap()
+}
+
+fn config() -> RedisClusterConfig {
+    RedisClusterConfig {
+        seeds: vec!["redis-1.example:7001".to_owned()],
+        spares: vec![v4(3)],
+        replace_after: ReplaceAfter::Ms(60_000),
+        shape: ClusterShape {
+            shards: Some(6),
+            replicas: Some(1),
+        },
+        settings: vec![Setting::Mode(Mode::Observe)],
+    }
+}
+
+fn nodes() -> KnownNodes {
+    let primary = KnownNode {
+        address: v4(1),
+        shard: Some(1),
+        is_primary: true,
+        run_id: Some(run_id('b')),
+    };
+    let idle = KnownNode {
+        address: v6(),
+        shard: None,
+        is_primary: false,
+        run_id: None,
+    };
+    BTreeMap::from([(id("1"), primary), (id("2"), idle)])
+}
+
+fn wish() -> ShardWish {
+    ShardWish {
+        to: id("2"),
+        until: END,
+        spreads: true,
+    }
+}
+
+fn moving(kind: PromotionKind) -> ClusterWork {
+    let moving = ShardMove {
+        shard: 1,
+        to: id("2"),
+        kind,
+        at: END,
+        epoch: 9,
+    };
+    ClusterWork {
+        moving: Some(moving),
+        ..ClusterWork::default()
+    }
+}
+
+/// Every field is filled.
+fn work() -> ClusterWork {
+    ClusterWork {
+        wishes: BTreeMap::from([(1, wish())]),
+        taken: BTreeMap::from([(1, id("1"))]),
+        moving: moving(PromotionKind::Planned).moving,
+        given_up: Some(GivenUpMove {
+            count: 2,
+            until: END,
+            why: "it was not elected".to_owned(),
+        }),
+        replacing: Some(Replacement {
+            shard: 1,
+            old: id("1"),
+            old_address: v4(1),
+            spare: id("3"),
+            spare_address: v4(3),
+            is_asked: true,
+        }),
+        recovery: Some(Recovery {
+            dead: BTreeSet::from([id("1")]),
+            at: BTreeSet::from([v4(4)]),
+            until: END,
+            promoted_at: Some(END),
+        }),
+        retired: vec![(id("5"), v4(5))],
+        freed: BTreeSet::from([v4(6)]),
+        slots: Some(slot_work()),
+        absent: BTreeMap::from([(id("2"), 1)]),
+        halted: Some(HaltedWork {
+            goal: SlotGoal::Close,
+            end: EarlyEnd::Cancelled,
+        }),
+    }
+}
+
+fn slot_work() -> SlotWork {
+    let route = SlotRoute { from: 1, to: id("4") };
+    let joining = JoiningNode {
+        id: id("6"),
+        address: v4(6),
+        copies: Some(id("4")),
+    };
+    let planned = SlotMove {
+        route: route.clone(),
+        slots: Slots::of([7, 8, 12]),
+        bytes: 900,
+    };
+    SlotWork {
+        goal: SlotGoal::Even(Measure::Load),
+        since: END,
+        rounds: 1,
+        plan: SlotPlan {
+            joining: vec![joining],
+            moves: vec![planned],
+            leaving: BTreeMap::from([(id("1"), Some(1)), (id("2"), None)]),
+        },
+        batch: Some(SlotBatch {
+            slots: Slots::of([7]),
+            route: Some(route),
+            is_atomic: true,
+            at: END,
+            tries: 2,
+            fault: "IOERR".to_owned(),
+            source: Some(run_id('b')),
+            keep: Some(v4(1)),
+            turns_back: true,
+            holds_writes: true,
+        }),
+        moved: Slots::of([6]),
+        moved_bytes: 300,
+        pinned: Some((Slots::of([9]), "a big key".to_owned())),
+        ends: Some(EarlyEnd::Failed("OOM".to_owned())),
+    }
+}
+
+pub(super) fn commands() -> Vec<Command> {
+    let on = 280;
+    let works = [work(), moving(PromotionKind::Force), moving(PromotionKind::Takeover)];
+    let works = works.map(Box::new).map(|work| RedisClusterChange::Work { on, work });
+    let others = [
+        RedisClusterChange::Nodes { on, nodes: nodes() },
+        RedisClusterChange::Resume,
+        RedisClusterChange::Cancel,
+    ];
+    let changes = works.into_iter().chain(others).map(|change| Command::RedisCluster {
+        name: name("carts"),
+        change,
+    });
+    let applied = |config, nodes, goal: Option<SlotGoal>| AppliedRedisCluster {
+        on,
+        config,
+        nodes,
+        begins: goal.map(|goal| (goal, BTreeSet::from([v4(6)]))),
+    };
+    let fleet = FleetChange {
+        redis_clusters: BTreeMap::from([
+            (
+                name("carts"),
+                applied(Some(config()), Some(nodes()), Some(SlotGoal::Found)),
+            ),
+            (name("more"), applied(Some(config()), None, Some(SlotGoal::Shape))),
+            (name("even"), applied(Some(config()), None, Some(SlotGoal::EvenShape))),
+            (name("old"), applied(None, None, None)),
+        ]),
+        ..FleetChange::default()
+    };
+    let balance = PlannedWorkChange::WishWithShards {
+        groups: BTreeMap::new(),
+        shards: BTreeMap::from([(name("carts"), BTreeMap::from([(1, Some(wish())), (2, None)]))]),
+    };
+    let change = Box::new(fleet);
+    changes
+        .chain([Command::ApplyFleet { change }, Command::Planned { change: balance }])
+        .collect()
+}
+
+pub(super) fn requests() -> [(&'static str, PlannedRequest); 6] {
+    let request = |action| {
+        PlannedRequest::RedisCluster(ClusterRequest {
+            name: name("carts"),
+            action,
+            reason: "bad disk".to_owned(),
+            check: true,
+        })
+    };
+    let (old, by, at) = (v4(1), Some(v4(3)), BTreeSet::from([v4(4)]));
+    let report = MissingReport {
+        node: 2,
+        missing: BTreeMap::from([(id("1"), 4_000)]),
+    };
+    [
+        ("promote in a Redis Cluster", request(ClusterAction::Promote(v4(2)))),
+        (
+            "replace in a Redis Cluster",
+            request(ClusterAction::Replace { old, by }),
+        ),
+        ("take a Redis Cluster over", request(ClusterAction::Takeover { at })),
+        ("close slots", request(ClusterAction::Close { keep: by })),
+        ("reshard", request(ClusterAction::Reshard(Measure::Memory))),
+        ("missing primaries", PlannedRequest::Missing(report)),
+    ]
+}
+
+pub(super) fn fleet_request() -> FleetRequest {
+    let mut request = FleetRequest::default();
+    let config = RedisClusterConfig {
+        replace_after: ReplaceAfter::Never,
+        ..config()
+    };
+    request.fleet.redis_clusters.insert(name("carts"), config);
+    request
+}
+
+#[test]
+fn records_of_redis_clusters_keep_their_bytes() {
+    let mut book = Book::new("redis-clusters.txt", "Records of Redis Clusters: MessagePack.");
+    let (header, key) = (rmp_serde::to_vec_named(&header()).unwrap(), b"ccarts".to_vec());
+    book.bytes("key", &key);
+    let again = |bytes: &[u8]| {
+        let records = [(b"h".to_vec(), header.clone()), (key.clone(), bytes.to_vec())];
+        let state = State::from_records(records).map_err(std::io::Error::other)?;
+        Ok(state.all_records().swap_remove(1).value.unwrap())
+    };
+    for (title, work) in [("at rest", ClusterWork::default()), ("with all kinds of work", work())] {
+        let cluster = RedisCluster {
+            name: name("carts"),
+            version: 290,
+            changed: 280,
+            config: config(),
+            nodes: nodes(),
+            work,
+        };
+        book.record(title, 0, &rmp_serde::to_vec_named(&cluster).unwrap(), again);
+    }
+    book.close();
+}

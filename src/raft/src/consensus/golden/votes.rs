@@ -1,0 +1,31 @@
+//! Fixed values of the votes about instances.
+
+use std::collections::BTreeSet;
+
+use cfgserver_failover::detection::{Judgement, Vote, VoteAck, VoteReport};
+use cfgserver_model::{GroupId, VoteKey};
+
+use super::values::{run_id, v4, v6};
+
+pub(super) fn vote_report() -> VoteReport {
+    let vote = |verdict| Vote {
+        key: VoteKey {
+            group: GroupId(7),
+            epoch: 70_000,
+            address: v4(1),
+            run_id: Some(run_id('a')),
+        },
+        verdict,
+        reach: BTreeSet::from([v4(2), v6()]),
+        fit: Some(BTreeSet::from([v4(2)])),
+    };
+    VoteReport {
+        sequence: 5,
+        whole: true,
+        votes: [Judgement::Unknown, Judgement::Up, Judgement::Down].map(vote).into(),
+    }
+}
+
+pub(super) fn vote_acks() -> [VoteAck; 3] {
+    [VoteAck::Taken, VoteAck::WantWhole, VoteAck::NotLeader]
+}

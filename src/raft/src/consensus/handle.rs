@@ -1,0 +1,190 @@
+//! The interface of Raft to the other services of the node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_failover::detection::{VoteAck, VoteReport};
+use cfgserver_io::{lock, watch};
+use cfgserver_leader::messages::{NodeStatus, PeerStatus, RaftRole, Requester, Write, WriteError, WriteReply};
+use cfgserver_model::{Age, By, Complaints, Instant, NodeId};
+use cfgserver_state::{Command, State};
+use openraft::ServerState;
+
+use super::identity::Identity;
+use super::leader_api::{Failure, LeaderApi, Leadership};
+use super::membership::{matched, since_answer};
+use super::shared::{Core, led_majority_ms};
+use super::types::Metrics;
+use crate::storage::Room;
+
+/// A peer that was silent for this long is shown as down: three signs of life are missing.
+pub(super) const PEER_DOWN_MS: Age = 3_000;
+/// Tasks have this long to end at shutdown.
+const SHUT_DOWN_LIMIT: Duration = Duration::from_secs(1);
+
+/// A node's place in its cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Handle {
+    pub(super) core: Arc<Core>,
+}
+
+impl Handle {
+    /// Puts a command into the log; only on the leader. Resolves when it is applied on this node.
+    pub async fn propose(&self, command: Command) -> Result<WriteReply, WriteError> {
+        self.propose_by(command, None).await
+    }
+
+    pub async fn propose_by(&self, command: Command, by: By) -> Result<WriteReply, WriteError> {
+        self.core.propose(command, by).await.map(|done| done.reply)
+    }
+
+    /// Carries out a write: here when this node leads, else forwarded to the leader, one hop. Resolves when the write is
+    /// applied on this node. Only what was not sent is tried again, until the limit of a write.
+    pub async fn write(&self, write: Write) -> Result<WriteReply, WriteError> {
+        self.core.write_in_sequence(write, Requester::default()).await
+    }
+
+    /// The same on behalf of a client.
+    pub async fn write_for(&self, write: Write, requester: Requester) -> Result<WriteReply, WriteError> {
+        self.core.write_in_sequence(write, requester).await
+    }
+
+    /// The present leader, and every change of it.
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.core.leadership.subscribe()
+    }
+
+    /// How long this node, while it leads, relies on the answers of a majority.
+    pub fn lease(&self) -> Duration {
+        self.core.lease()
+    }
+
+    /// Whether this node leads, and a majority answered so recently that no other node can lead.
+    pub fn holds_lease(&self) -> bool {
+        self.core.holds_lease()
+    }
+
+    /// Whether a majority was in contact with a leader within the lease: the state that is applied here is hardly older.
+    pub fn in_contact(&self) -> bool {
+        self.core.in_contact()
+    }
+
+    /// Sends verdicts to the leader, also when that is this node.
+    pub async fn report_votes(&self, report: VoteReport) -> Result<VoteAck, WriteError> {
+        self.core.report_votes(report).await
+    }
+
+    /// Hands over leadership: to `to`, or to the voter that is most caught up. Only on the leader.
+    pub async fn hand_over(&self, to: Option<NodeId>) -> Result<(), WriteError> {
+        self.core.hand_over(to).await
+    }
+
+    /// Registers the leader's own logic. The first one stays.
+    pub fn set_desk(&self, leader_api: Arc<dyn LeaderApi>) {
+        _ = self.core.leader_api.set(leader_api);
+    }
+
+    pub fn state(&self) -> Arc<State> {
+        self.core.feed.state()
+    }
+
+    /// Which node, cluster and data directory this is.
+    pub async fn identity(&self) -> Identity {
+        self.core.identity.lock().await.clone()
+    }
+
+    /// Resolves when the process must end, with the reason.
+    pub async fn failed(&self) -> Failure {
+        let mut failure = self.core.failure.subscribe();
+        match failure.wait_for(Option::is_some).await.map(|failure| failure.clone()) {
+            Ok(Some(failure)) => failure,
+            // The sender lives in the core, which this handle holds.
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// What this node says of itself from now on, also to the others.
+    pub fn complain(&self, complaints: Complaints) {
+        *lock(&self.core.complaints) = complaints;
+    }
+
+    /// `base` with what Raft knows.
+    pub fn status(&self, base: &NodeStatus) -> NodeStatus {
+        let metrics = self.core.metrics();
+        NodeStatus {
+            role: role(&metrics),
+            leader: self.heard_leader(&metrics),
+            term: metrics.current_term,
+            last_applied: metrics.last_applied.map_or(0, |id| id.index),
+            last_log: metrics.last_log_index.unwrap_or(0),
+            contact_ms: self.contact_ms(&metrics),
+            peers: self.peers(&metrics),
+            ready: self.core.feed.ready(),
+            disk_free: self.core.store.free_bytes(),
+            lacks_room: self.core.store.room() != Room::Enough,
+            complaints: *lock(&self.core.complaints),
+            ..base.clone()
+        }
+    }
+
+    /// The leader, as long as its messages arrive and a majority answers it. Raft itself remembers a dead one until the next is
+    /// elected, and one that has lost its majority still calls itself the leader.
+    fn heard_leader(&self, metrics: &Metrics) -> Option<NodeId> {
+        let leader_ms = self.contact_ms(metrics).unwrap_or(0);
+        let majority_ms = self.core.majority_ms().unwrap_or(0);
+        let is_heard = leader_ms.max(majority_ms) <= PEER_DOWN_MS;
+        metrics.current_leader.filter(|_| is_heard)
+    }
+
+    fn contact_ms(&self, metrics: &Metrics) -> Option<Age> {
+        if metrics.state == ServerState::Leader {
+            return led_majority_ms(metrics);
+        }
+        let heard = self.core.contacts.leader()?;
+        Some(self.core.clock.now().since(heard))
+    }
+
+    fn peers(&self, metrics: &Metrics) -> Vec<PeerStatus> {
+        let others = metrics.membership_config.nodes().map(|(id, _)| *id);
+        others
+            .filter(|id| *id != self.core.me)
+            .map(|id| self.peer(id, metrics))
+            .collect()
+    }
+
+    fn peer(&self, id: NodeId, metrics: &Metrics) -> PeerStatus {
+        let acked_ms = since_answer(metrics, id).map(|since| since.as_millis() as Age);
+        let contact = self.core.contacts.peer(id);
+        let ms_since = |then: Instant| self.core.clock.now().since(then);
+        let heard_ms = contact.and_then(|contact| contact.heard).map(ms_since);
+        let contact_ms = [acked_ms, heard_ms].into_iter().flatten().min();
+        // A node that has just started had no contact with any other yet: that does not make them lost.
+        let silent_ms = contact_ms.or(contact.map(|contact| ms_since(contact.known)));
+        PeerStatus {
+            id,
+            matched: matched(metrics, id),
+            contact_ms,
+            down: silent_ms.is_some_and(|ms| ms > PEER_DOWN_MS),
+            release: self.core.contacts.release(id),
+            lacks_room: self.core.contacts.lacks_room(id),
+            complaints: self.core.contacts.complaints(id),
+        }
+    }
+
+    /// Ends this node's part in Raft at once. A leader should hand over before.
+    pub async fn shut_down(&self) {
+        // First, so that the monitors do not take the end of Raft for a failure.
+        self.core.tasks.stopping().cancel();
+        _ = self.core.raft.shutdown().await;
+        self.core.tasks.shut_down(SHUT_DOWN_LIMIT).await;
+    }
+}
+
+fn role(metrics: &Metrics) -> RaftRole {
+    match metrics.state {
+        ServerState::Leader => RaftRole::Leader,
+        ServerState::Candidate => RaftRole::Candidate,
+        ServerState::Learner => RaftRole::Learner,
+        ServerState::Follower | ServerState::Shutdown => RaftRole::Follower,
+    }
+}

@@ -1,0 +1,221 @@
+//! Background tasks of a Raft node, one each for leadership, readiness, membership, failure, signs of life and disk space.
+//!
+//! What does not live here: any decision about groups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_io::lock;
+use cfgserver_model::{Instant, NodeId};
+use cfgserver_state::{Command, LEVEL};
+use futures_util::future::{BoxFuture, join_all};
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use tracing::{error, info, warn};
+
+use super::acknowledged::Acknowledgements;
+use super::handle::PEER_DOWN_MS;
+use super::leader_api::{Failure, Leadership};
+use super::levels::Understood;
+use super::membership::is_joint;
+use super::records::{decode, encode};
+use super::shared::{Core, nodes_of};
+use super::types::Metrics;
+use crate::peers::{Call, CallError, Purpose};
+
+/// Signs of life between nodes.
+const PING_EVERY: Duration = Duration::from_secs(1);
+/// The same while another node has not answered yet, so that its state is unknown.
+const FIRST_PING_EVERY: Duration = Duration::from_millis(50);
+const PING_LIMIT: Duration = Duration::from_millis(500);
+/// How often a starting node looks at its grace period.
+const READY_TICK: Duration = Duration::from_millis(100);
+/// The members are compared this often even if Raft reports no change.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// Pause after a command of these tasks that was refused.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+type Task = fn(&Core) -> BoxFuture<'_, ()>;
+
+impl Core {
+    /// Starts the tasks on the current runtime.
+    pub(super) fn keep(self: &Arc<Self>) {
+        let tasks: [(&'static str, Task); 6] = [
+            ("raft-metrics", |core| Box::pin(core.follow_metrics())),
+            ("raft-members", |core| Box::pin(core.reconcile())),
+            ("raft-ready", |core| Box::pin(core.watch_grace())),
+            ("raft-elections", |core| Box::pin(core.govern_elections())),
+            ("raft-room", |core| Box::pin(core.yield_to_room())),
+            ("raft-ping", |core| Box::pin(core.ping_peers())),
+        ];
+        for (name, task) in tasks {
+            let core = self.clone();
+            let task = self.tasks.until_stopped(async move { task(&core).await });
+            self.tasks.spawn_on(name, self.runtime.handle(), task);
+        }
+    }
+
+    async fn follow_metrics(&self) {
+        let mut receiver = self.raft.metrics();
+        loop {
+            let metrics = receiver.borrow_watched().clone();
+            if let Err(fatal) = &metrics.running_state {
+                if self.tasks.stopping().is_cancelled() {
+                    return;
+                }
+                error!(target: "cfgserver::raft", %fatal, "raft has failed");
+                return self.fail(Failure::Fatal(fatal.to_string()));
+            }
+            self.note(&metrics);
+            if receiver.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn note(&self, metrics: &Metrics) {
+        let leads = metrics.state == ServerState::Leader;
+        let own_term = |id: &super::types::LogId| id.leader_id.term == metrics.current_term;
+        if leads {
+            let committed = metrics.cluster_committed.filter(own_term);
+            self.feed.heard(committed.map(|id| id.index), self.clock.now());
+        }
+        // The leader decides by what the feed has published, so that must be complete first.
+        let knows = self.feed.ready() && metrics.last_applied.as_ref().is_some_and(own_term);
+        let leadership = Leadership {
+            leader: metrics.current_leader,
+            term: metrics.current_term,
+            me: leads && knows,
+        };
+        let changed = self.leadership.send_if_modified(|current| {
+            let changed = *current != leadership;
+            *current = leadership;
+            changed
+        });
+        // A leader that has not applied every entry of earlier terms does not count as one yet.
+        let leads_soon = leads && !leadership.me;
+        if changed && !leads_soon {
+            info!(target: "cfgserver::raft", leader = leadership.leader, term = leadership.term, me = leadership.me,
+                "leadership");
+        }
+        self.note_members(metrics);
+    }
+
+    fn note_members(&self, metrics: &Metrics) {
+        let members = metrics.membership_config.nodes();
+        let incarnations = members.map(|(id, node)| (*id, node.incarnation.clone())).collect();
+        self.local
+            .set_nodes(incarnations, self.feed.state().header().removed.clone());
+        let is_member = |id| metrics.membership_config.get_node(&id).is_some();
+        self.links.keep(is_member);
+        let others = metrics.membership_config.nodes().map(|(id, _)| *id);
+        let others = others.filter(|id| *id != self.me).collect();
+        self.contacts.keep(&others, self.clock.now());
+    }
+
+    /// On the leader: records Raft's membership and the id of the cluster in the replicated state.
+    async fn reconcile(&self) {
+        let mut receiver = self.raft.metrics();
+        let mut leadership = self.leadership.subscribe();
+        let mut understood = Understood::default();
+        loop {
+            let leads = leadership.borrow_and_update().me;
+            let metrics = receiver.borrow_watched().clone();
+            let now = self.clock.now();
+            let common = self.common_level(&metrics).filter(|_| leads);
+            understood.look(common, self.hears_all(&metrics, now), now);
+            let level = understood.wanted(self.feed.state().header(), now);
+            let raise = level.map(|level| Command::Raise { level });
+            if leads && let Some(command) = self.untold(&metrics).or(raise) {
+                let by = match &command {
+                    Command::Nodes { .. } => lock(&self.members_by).clone(),
+                    Command::Raise { level } => {
+                        info!(target: "cfgserver::raft", cluster_level = level, "nodes of earlier versions cannot join any more");
+                        None
+                    }
+                    _ => None,
+                };
+                if let Err(error) = self.propose(command, by).await {
+                    warn!(target: "cfgserver::raft", %error, "members or level not recorded yet");
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                continue;
+            }
+            if leads && is_joint(&metrics) && is_committed(&metrics) {
+                self.end_joint().await;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            tokio::select! {
+                biased;
+                changed = receiver.changed() => if changed.is_err() { return },
+                _ = leadership.changed() => {}
+                () = tokio::time::sleep(LOOK_AGAIN) => {}
+            }
+        }
+    }
+
+    /// Whether every other node was heard lately.
+    fn hears_all(&self, metrics: &Metrics, now: Instant) -> bool {
+        let is_heard = |id: NodeId| {
+            let heard = self.contacts.peer(id).and_then(|contact| contact.heard);
+            heard.is_some_and(|heard| now.since(heard) <= PEER_DOWN_MS)
+        };
+        let mut nodes = metrics.membership_config.nodes();
+        nodes.all(|(id, _)| *id == self.me || is_heard(*id))
+    }
+
+    /// The command that records what the replicated state lacks.
+    fn untold(&self, metrics: &Metrics) -> Option<Command> {
+        let state = self.feed.state();
+        let settled = !is_joint(metrics) && is_committed(metrics);
+        let nodes = nodes_of(metrics);
+        if settled && *state.nodes() != nodes {
+            return Some(Command::Nodes { nodes });
+        }
+        let cluster = self.local.cluster().filter(|_| state.header().cluster.is_none());
+        let level = LEVEL;
+        cluster.map(|cluster| Command::Found { cluster, level })
+    }
+
+    async fn watch_grace(&self) {
+        while !self.feed.ready() {
+            self.feed.tick(self.clock.now());
+            tokio::time::sleep(READY_TICK).await;
+        }
+    }
+
+    async fn ping_peers(&self) {
+        loop {
+            let mut others = nodes_of(&self.metrics());
+            others.remove(&self.me);
+            join_all(others.iter().map(|(id, node)| self.ping(*id, node.address.clone()))).await;
+            let lately = self.clock.now().minus(PEER_DOWN_MS);
+            let pause = if !self.feed.ready() || others.keys().any(|id| self.contacts.is_new(*id, lately)) {
+                FIRST_PING_EVERY
+            } else {
+                PING_EVERY
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    async fn ping(&self, id: NodeId, address: String) {
+        let link = self.links.get(id, &address, Purpose::Election);
+        match link.call(Call::Ping, encode(&self.acknowledged()), PING_LIMIT).await {
+            Ok(answer) => {
+                self.contacts.heard(id, self.clock.now());
+                // Nodes of the first release answer with nothing.
+                let answer: Acknowledgements = decode(&answer).unwrap_or_default();
+                self.learn(id, answer.own);
+                self.compare_with(id, answer.yours);
+            }
+            Err(CallError::Refused(refusal)) if refusal.says_removed() => self.fail(Failure::Removed),
+            Err(_) => {}
+        }
+    }
+}
+
+/// Whether the present membership is committed.
+fn is_committed(metrics: &Metrics) -> bool {
+    *metrics.membership_config.log_id() <= metrics.local_committed
+}

@@ -1,0 +1,190 @@
+//! Group names that were removed or monitored within the last seconds, for `sequences`.
+//!
+//! Pure: every method takes `now`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::{Age, Group, GroupName, Instant, Setting, settings};
+use cfgserver_state::Command;
+
+/// The longest pause between two requests of one sequence.
+const SEQUENCE_MS: Age = 5_000;
+/// How often names are forgotten.
+const FORGET_EVERY_MS: Age = 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Lately {
+    names: BTreeMap<GroupName, Name>,
+    forgotten: Instant,
+}
+
+#[derive(Debug, Default)]
+struct Name {
+    /// It was removed, and no client of this node has asked for that since.
+    removed: Option<Removed>,
+    /// A client of this node has monitored it.
+    monitored: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Removed {
+    at: Instant,
+    /// The group as it was; `None` when it was gone as soon as it was there.
+    group: Option<Arc<Group>>,
+}
+
+impl Lately {
+    /// The group was removed, over whatever node.
+    pub(super) fn removed(&mut self, name: GroupName, group: Option<Arc<Group>>, now: Instant) {
+        self.name(name, now).removed = Some(Removed { at: now, group });
+    }
+
+    pub(super) fn monitored(&mut self, name: GroupName, now: Instant) {
+        self.name(name, now).monitored = Some(now);
+    }
+
+    /// A client of this node removes the name. Returns whether another node has just done that.
+    pub(super) fn remove(&mut self, name: &GroupName, now: Instant) -> bool {
+        let before = self.names.remove(name);
+        before.is_some_and(|name| name.was_removed(now))
+    }
+
+    pub(super) fn was_removed(&self, name: &GroupName, now: Instant) -> bool {
+        self.names.get(name).is_some_and(|name| name.was_removed(now))
+    }
+
+    /// The group that another node has removed while a client of this node was setting it up.
+    pub(super) fn lost(&self, name: &GroupName, now: Instant) -> Option<Arc<Group>> {
+        let name = self.names.get(name)?;
+        let removed = name.removed.as_ref().filter(|_| name.was_removed(now))?;
+        let monitored = name.monitored.filter(|at| is_recent(*at, now));
+        monitored.and_then(|_| removed.group.clone())
+    }
+
+    fn name(&mut self, name: GroupName, now: Instant) -> &mut Name {
+        if now.since(self.forgotten) >= FORGET_EVERY_MS {
+            self.forgotten = now;
+            self.names.retain(|_, name| {
+                let monitored = name.monitored.is_some_and(|at| is_recent(at, now));
+                monitored || name.was_removed(now)
+            });
+        }
+        self.names.entry(name).or_default()
+    }
+}
+
+impl Name {
+    fn was_removed(&self, now: Instant) -> bool {
+        self.removed.as_ref().is_some_and(|removed| is_recent(removed.at, now))
+    }
+}
+
+fn is_recent(then: Instant, now: Instant) -> bool {
+    now.since(then) < SEQUENCE_MS
+}
+
+/// Monitors a group again as it was, with these settings changed.
+pub(super) fn again(group: &Group, changed: &[Setting]) -> Command {
+    // The quorum is an argument of its own.
+    let own = settings::changes(&group.config).into_iter();
+    let own = own.filter(|setting| !matches!(setting, Setting::Quorum(_)));
+    Command::Configure {
+        name: group.name.clone(),
+        primary: group.primary,
+        host: group.hosts.get(&group.primary).cloned(),
+        quorum: group.config.quorum,
+        settings: own.chain(changed.iter().cloned()).collect(),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use cfgserver_model::{GroupConfig, Mode, Timestamp};
+    use cfgserver_state::{Entry, Outcome, State, apply};
+
+    use super::*;
+
+    fn name() -> GroupName {
+        GroupName::new("orders").unwrap()
+    }
+
+    fn run(state: &mut State, command: Command) {
+        let at = Timestamp(1);
+        let applied = apply(state, &Entry::new(command, at));
+        assert!(matches!(applied.outcome, Outcome::Done { .. }), "{applied:?}");
+    }
+
+    fn group() -> Arc<Group> {
+        let mut state = State::default();
+        run(
+            &mut state,
+            Command::Monitor {
+                name: name(),
+                primary: "10.0.0.1:6379".parse().unwrap(),
+                host: None,
+                quorum: 2,
+                settings: Vec::new(),
+            },
+        );
+        let settings = vec![
+            Setting::Mode(Mode::Observe),
+            Setting::AuthPass("secret".to_owned().into()),
+            Setting::DownAfterMs(700),
+            Setting::RenameCommand {
+                command: "config".into(),
+                to: "hidden".into(),
+            },
+        ];
+        run(&mut state, Command::Set { name: name(), settings });
+        state.group_named("orders").unwrap().clone()
+    }
+
+    #[test]
+    fn a_name_that_another_node_removed_can_be_removed_once_more_and_not_later() {
+        let mut lately = Lately::default();
+        assert!(!lately.remove(&name(), Instant(0)), "it was never there");
+        lately.removed(name(), None, Instant(10));
+        assert!(lately.was_removed(&name(), Instant(10)));
+        assert!(lately.remove(&name(), Instant(20)));
+        assert!(!lately.remove(&name(), Instant(21)), "this node has removed it, too");
+        lately.removed(name(), None, Instant(30));
+        assert!(!lately.remove(&name(), Instant(30 + SEQUENCE_MS)), "that is long ago");
+    }
+
+    #[test]
+    fn only_a_group_that_was_being_set_up_here_is_lost() {
+        let mut lately = Lately::default();
+        lately.removed(name(), Some(group()), Instant(10));
+        assert_eq!(lately.lost(&name(), Instant(11)), None, "it was removed for good");
+        lately.monitored(name(), Instant(20));
+        lately.removed(name(), Some(group()), Instant(30));
+        assert_eq!(lately.lost(&name(), Instant(40)), Some(group()));
+        assert_eq!(lately.lost(&name(), Instant(20 + SEQUENCE_MS)), None, "long set up");
+        lately.remove(&name(), Instant(50));
+        assert_eq!(lately.lost(&name(), Instant(51)), None, "this node wants it gone");
+    }
+
+    #[test]
+    fn names_are_forgotten() {
+        let mut lately = Lately::default();
+        lately.removed(name(), None, Instant(FORGET_EVERY_MS));
+        lately.monitored(GroupName::new("users").unwrap(), Instant(FORGET_EVERY_MS + SEQUENCE_MS));
+        assert_eq!(lately.names.len(), 1);
+    }
+
+    #[test]
+    fn a_group_that_is_monitored_again_is_as_it_was() {
+        let before = group();
+        let mut state = State::default();
+        run(&mut state, again(&before, &[Setting::ParallelSyncs(3)]));
+        let after = state.group_named("orders").unwrap();
+        assert_eq!(after.primary, before.primary);
+        let config = GroupConfig {
+            parallel_syncs: 3,
+            ..before.config.clone()
+        };
+        assert_eq!(after.config, config);
+    }
+}

@@ -1,0 +1,161 @@
+//! Makes a data directory that of the only node of a cluster: after a restore, or when the other nodes are lost.
+//!
+//! ```text
+//! state of a backup                   \
+//!                                       -> snapshot, membership of one node, empty log behind it -> an ordinary start
+//! state on the disk + its whole log   /
+//! ```
+//!
+//! The new log begins with an entry that no former node has. So a node with former data is recognised, and refused.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use cfgserver_model::{By, Node, NodeId, NodeRole, Timestamp};
+use cfgserver_state::backup::Backup;
+use cfgserver_state::{State, apply};
+use openraft::vote::RaftLeaderId;
+use openraft::{EntryPayload, Membership};
+
+use super::identity::{Identity, Origin};
+use super::records::{decode, decode_some, encode};
+use super::state_machine::{AppliedRecord, Loaded, SnapshotRecord};
+use super::types::{LogEntry, LogId, StoredMembership, Vote};
+use crate::storage::{Meta, Store};
+
+/// What a node had when it became the only one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Survivor {
+    pub node: NodeId,
+    /// The other nodes, which can never come back with their data.
+    pub lost: BTreeMap<NodeId, String>,
+    pub groups: usize,
+    /// Entries of the log of which it did not know whether a majority had them.
+    pub unconfirmed: u64,
+}
+
+/// What a lone survivor would go on with. Changes nothing.
+pub fn survivor(store: &dyn Store) -> io::Result<Survivor> {
+    let (identity, left) = read(store)?;
+    Ok(left.survivor(&identity))
+}
+
+/// Makes the node of a data directory the only one of its cluster.
+pub fn go_on_alone(store: &dyn Store, now: Timestamp) -> io::Result<Survivor> {
+    let (identity, left) = read(store)?;
+    let survivor = left.survivor(&identity);
+    let state = left.state.founded_again(identity.node_id, now);
+    write(store, &identity, &state, Some(left.last), left.node)?;
+    Ok(survivor)
+}
+
+/// Makes a new data directory that of the only node of a restored cluster. The incarnation is that of the directory.
+pub fn restore(
+    store: &dyn Store,
+    backup: Backup,
+    (node_id, incarnation): (NodeId, String),
+    (now, by): (Timestamp, By),
+) -> io::Result<()> {
+    let identity = Identity {
+        cluster: Some(backup.cluster),
+        origin: Some(Origin::Alone),
+        ..Identity::draw(node_id, Some(incarnation))?
+    };
+    let state = backup.state.restored(node_id, backup.taken, now, by);
+    // It learns its address when it starts.
+    write(store, &identity, &state, None, Node::default())
+}
+
+/// Everything that a directory knows.
+struct Left {
+    state: State,
+    last: LogId,
+    /// The node as the others knew it.
+    node: Node,
+    others: BTreeMap<NodeId, String>,
+    unconfirmed: u64,
+}
+
+impl Left {
+    fn survivor(&self, identity: &Identity) -> Survivor {
+        Survivor {
+            node: identity.node_id,
+            lost: self.others.clone(),
+            groups: self.state.group_count(),
+            unconfirmed: self.unconfirmed,
+        }
+    }
+}
+
+fn read(store: &dyn Store) -> io::Result<(Identity, Left)> {
+    let none = || io::Error::other("it belongs to no cluster yet");
+    let identity = Identity::load(store)?.filter(|identity| identity.cluster.is_some());
+    let identity = identity.ok_or_else(none)?;
+    let Loaded { mut state, applied } = Loaded::from(store)?;
+    let mut membership = applied.membership;
+    let mut last = applied.last;
+    let committed: Option<LogId> = decode_some(store.get(Meta::Committed)?)?;
+    let mut unconfirmed = 0;
+    let from = last.map_or(0, |last| last.index + 1);
+    for (_, bytes) in store.read(from, u64::MAX, usize::MAX)? {
+        let entry: LogEntry = decode(&bytes)?;
+        last = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Membership(changed) => membership = StoredMembership::new(last, changed),
+            EntryPayload::Normal(command) => {
+                // Whoever was told that this was done must not find it undone.
+                apply(&mut state, &command);
+                unconfirmed += u64::from(last > committed);
+            }
+        }
+    }
+    let nodes: BTreeMap<NodeId, Node> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
+    let node = nodes.get(&identity.node_id).cloned().unwrap_or_default();
+    let others = nodes.into_iter().filter(|(id, _)| *id != identity.node_id);
+    let left = Left {
+        state,
+        last: last.ok_or_else(none)?,
+        node,
+        others: others.map(|(id, node)| (id, node.address)).collect(),
+        unconfirmed,
+    };
+    Ok((identity, left))
+}
+
+/// Writes a directory whose only voter is its own node, with everything up to an entry behind `last` in the snapshot.
+fn write(store: &dyn Store, identity: &Identity, state: &State, last: Option<LogId>, node: Node) -> io::Result<()> {
+    let saved: Option<Vote> = decode_some(store.get(Meta::Vote)?)?;
+    let terms = [
+        saved.map(|vote| vote.leader_id.term),
+        last.map(|last| last.leader_id.term),
+    ];
+    let term = terms.into_iter().flatten().max().unwrap_or(0) + 1;
+    // Not committed: the node is elected in the next term when it starts.
+    let vote = Vote::new(term, identity.node_id);
+    let first = LogId::new(vote.leader_id.to_committed(), last.map_or(1, |last| last.index + 1));
+    let node = Node {
+        incarnation: identity.incarnation.clone(),
+        my_id: identity.my_id.clone(),
+        role: NodeRole::Voter,
+        ..node
+    };
+    let nodes = BTreeMap::from([(identity.node_id, node)]);
+    let voters = vec![BTreeSet::from([identity.node_id])];
+    let membership = Membership::new(voters, nodes).map_err(io::Error::other)?;
+    let applied = AppliedRecord {
+        last: Some(first),
+        membership: StoredMembership::new(Some(first), membership),
+    };
+    let snapshot = SnapshotRecord::of(state, &applied);
+    let meta = vec![
+        (Meta::Identity, encode(identity)),
+        (Meta::Vote, encode(&vote)),
+        (Meta::Committed, encode(&first)),
+        (Meta::Applied, encode(&applied)),
+        (Meta::Snapshot, encode(&snapshot)),
+    ];
+    // The log that is purged is in the state already. Closing the store makes the purge durable.
+    store.replace_state(&state.all_records(), meta)?;
+    store.purge(first.index, encode(&first))
+}

@@ -1,0 +1,102 @@
+//! What openraft runs on: tokio, with more patience towards other nodes.
+//!
+//! openraft gives up a request to another node after the interval of heartbeats or the shortest wait before an election.
+//! Over a slow link, or with a slow disk, the answer arrives later and would be dropped. So a request lasts as long as its
+//! connection allows (`network`).
+
+use std::time::Duration;
+
+use cfgserver_model::defects::{self, Mutation};
+use openraft::async_runtime::AsyncRuntime;
+use openraft::impls::TokioRuntime;
+use openraft::{OptionalSend, TokioInstant};
+
+#[cfg(feature = "sim")]
+use super::simulated::{MachineWatch as Watched, chance, place};
+
+/// Longer than any limit of `network`, which ends each request.
+const QUESTION_MAX: Duration = Duration::from_secs(30);
+
+#[cfg(feature = "sim")]
+type Chance = super::simulated::MachineChance;
+#[cfg(not(feature = "sim"))]
+type Chance = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
+#[cfg(not(feature = "sim"))]
+type Watched = <TokioRuntime as AsyncRuntime>::Watch;
+
+#[cfg(not(feature = "sim"))]
+fn place<T>(task: T) -> T {
+    task
+}
+
+#[cfg(not(feature = "sim"))]
+fn chance() -> Chance {
+    TokioRuntime::thread_rng()
+}
+
+/// Where openraft gets tasks, time and chance.
+#[derive(Debug)]
+pub(crate) struct RaftRuntime(TokioRuntime);
+
+impl AsyncRuntime for RaftRuntime {
+    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
+    type Instant = TokioInstant;
+    type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type ThreadLocalRng = Chance;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = Watched;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        TokioRuntime::spawn(place(future))
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        TokioRuntime::sleep(duration)
+    }
+
+    fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
+        TokioRuntime::sleep_until(deadline)
+    }
+
+    /// openraft asks other nodes within such a limit, and nothing else.
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        let least = if defects::is_on(Mutation::SlowAnswersDropped) {
+            Duration::ZERO
+        } else {
+            QUESTION_MAX
+        };
+        TokioRuntime::timeout(duration.max(least), future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+        TokioRuntime::timeout_at(deadline, future)
+    }
+
+    fn is_panic(join_error: &Self::JoinError) -> bool {
+        TokioRuntime::is_panic(join_error)
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        chance()
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F, T>(&mut self, future: F) -> T
+    where
+        F: Future<Output = T>,
+    {
+        self.0.block_on(future)
+    }
+}

@@ -1,0 +1,217 @@
+//! Sequences of REMOVE, MONITOR and SET that clients run on several nodes at the same time.
+//!
+//! Programs that were written for Sentinel set up each node by itself: they look a name up, remove it if it is there,
+//! monitor it, set its options, and give up at the first error. Separate Sentinels know nothing of each other's
+//! sequences, and each request is done. Here all nodes share one state, where one sequence meets what another one did:
+//!
+//! - REMOVE of a name that another node has just removed is done already.
+//! - REMOVE right behind a lookup means the group that was looked up. One that was monitored since stays.
+//! - SET on a name that another node has just removed waits until it is monitored again. If it is not, and a client of
+//!   this node has just monitored it, the group comes back as it was, with the setting.
+//!
+//! What does not live here: the memory of the last seconds (`recent_names`).
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
+use cfgserver_model::{By, Event, EventKind, GroupName, InstanceRef, Revision, Setting};
+use cfgserver_state::{Command, Outcome, Rejection, State};
+
+use super::feed::{Applied, ApplySink};
+use super::recent_names::{Lately, again};
+use super::service::Forwarded;
+use super::shared::Core;
+
+/// How long SET waits for a name that was just removed.
+const BACK_LIMIT: Duration = Duration::from_millis(1_000);
+/// Names that share a turn wait for each other without need.
+const TURNS: usize = 64;
+
+/// Notes which groups are removed, on the way of all events to `sink`.
+pub(super) struct Noting {
+    pub(super) sink: Arc<dyn ApplySink>,
+    pub(super) lately: Arc<Mutex<Lately>>,
+    pub(super) clock: Clock,
+    pub(super) before: Mutex<Arc<State>>,
+}
+
+impl Noting {
+    fn state_was(&self, state: &Arc<State>) -> Arc<State> {
+        let mut before = lock(&self.before);
+        std::mem::replace(&mut before, state.clone())
+    }
+}
+
+impl ApplySink for Noting {
+    fn applied(&self, state: Arc<State>, events: Vec<Event>) {
+        let before = self.state_was(&state);
+        for event in &events {
+            if let EventKind::Unmonitor(InstanceRef::Primary { group: name, .. }) = &event.kind {
+                let group = before.group_named(name.as_str()).cloned();
+                lock(&self.lately).removed(name.clone(), group, self.clock.now());
+            }
+        }
+        self.sink.applied(state, events);
+    }
+
+    fn replaced(&self, before: Arc<State>, after: Arc<State>) {
+        // When a group went away in between is not known: it may be long ago.
+        self.state_was(&after);
+        self.sink.replaced(before, after);
+    }
+
+    fn entry(&self, entry: Applied<'_>) {
+        self.sink.entry(entry);
+    }
+
+    fn snapshot(&self, index: u64, state: &State) {
+        self.sink.snapshot(index, state);
+    }
+}
+
+/// The leader makes and removes groups of one name one after the other: what it decides from the applied state holds
+/// until its command has taken effect.
+pub(super) struct Turns([tokio::sync::Mutex<()>; TURNS]);
+
+impl Default for Turns {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| tokio::sync::Mutex::default()))
+    }
+}
+
+impl Turns {
+    /// Waits for the turn of a name, at most for `limit`.
+    pub(super) async fn of(
+        &self,
+        name: &GroupName,
+        limit: Duration,
+    ) -> Result<tokio::sync::MutexGuard<'_, ()>, WriteError> {
+        let mut hasher = DefaultHasher::new();
+        name.as_str().hash(&mut hasher);
+        let turn = &self.0[hasher.finish() as usize % TURNS];
+        let taken = tokio::time::timeout(limit, turn.lock()).await;
+        // Nothing was done: the cluster takes no writes.
+        taken.map_err(|_| WriteError::NoLeader)
+    }
+}
+
+impl Core {
+    /// Puts a command into the log; this node must lead. Resolves when it is applied here.
+    pub(super) async fn propose(&self, command: Command, by: By) -> Result<Forwarded, WriteError> {
+        let _turn = match &command {
+            Command::Monitor { name, .. } | Command::Configure { name, .. } | Command::Remove { name } => {
+                Some(self.turns.of(name, self.write_limit).await?)
+            }
+            _ => None,
+        };
+        self.put_into_log(command, by).await
+    }
+
+    /// Removes a group that a client saw at `seen`; this node must lead. One that was monitored after that stays.
+    pub(super) async fn remove_seen(&self, name: GroupName, seen: Revision, by: By) -> Result<Forwarded, WriteError> {
+        let _turn = self.turns.of(&name, self.write_limit).await?;
+        if !self.leadership.borrow().me {
+            return Err(WriteError::NoLeader);
+        }
+        let index = *self.feed.watch_applied().borrow();
+        let state = self.feed.state();
+        let is_newer = state
+            .group_named(name.as_str())
+            .is_some_and(|group| group.created > seen);
+        if is_newer {
+            let reply = done(state.revision());
+            return Ok(Forwarded { reply, index });
+        }
+        self.put_into_log(Command::Remove { name }, by).await
+    }
+
+    /// Carries out a write of a client of this node, as part of a sequence that may run on other nodes as well.
+    pub(super) async fn write_in_sequence(
+        self: &Arc<Self>,
+        write: Write,
+        requester: Requester,
+    ) -> Result<WriteReply, WriteError> {
+        let removes = match &write {
+            Write::Command(Command::Set { name, settings }) => return self.set(name, settings, requester).await,
+            Write::Command(Command::Remove { name }) | Write::RemoveSeen { name, .. } => Some(name.clone()),
+            _ => None,
+        };
+        let monitors = write.monitors().cloned();
+        let reply = self.write(write, requester).await?;
+        let now = self.clock.now();
+        if let Some(name) = removes.filter(|_| reply.is_done() || is_missing(&reply)) {
+            let by_another_node = lock(&self.lately).remove(&name, now);
+            if let WriteReply::Outcome { revision, .. } = &reply
+                && by_another_node
+            {
+                return Ok(done(*revision));
+            }
+        }
+        if let Some(name) = monitors.filter(|_| reply.is_done()) {
+            lock(&self.lately).monitored(name, now);
+        }
+        Ok(reply)
+    }
+
+    async fn set(
+        self: &Arc<Self>,
+        name: &GroupName,
+        settings: &[Setting],
+        requester: Requester,
+    ) -> Result<WriteReply, WriteError> {
+        let until = self.clock.now().plus(self.write_limit.as_millis() as u64);
+        loop {
+            let command = Command::Set {
+                name: name.clone(),
+                settings: settings.to_vec(),
+            };
+            let reply = self.write(Write::Command(command), requester.clone()).await?;
+            let now = self.clock.now();
+            if !is_missing(&reply) || now >= until || !lock(&self.lately).was_removed(name, now) {
+                return Ok(reply);
+            }
+            if self.comes_back(name).await {
+                continue;
+            }
+            let Some(lost) = lock(&self.lately).lost(name, self.clock.now()) else {
+                return Ok(reply);
+            };
+            let back = self
+                .write(Write::Command(again(&lost, settings)), requester.clone())
+                .await?;
+            if back.is_done() {
+                return Ok(back);
+            }
+            if back.rejection() != Some(&Rejection::DuplicateName) {
+                return Ok(reply);
+            }
+            // Another sequence has monitored it elsewhere in the meantime: the setting is for that group.
+        }
+    }
+
+    async fn comes_back(&self, name: &GroupName) -> bool {
+        let mut applied = self.feed.watch_applied();
+        let back = async {
+            while self.feed.state().group_named(name.as_str()).is_none() {
+                if applied.changed().await.is_err() {
+                    return false;
+                }
+            }
+            true
+        };
+        tokio::time::timeout(BACK_LIMIT, back).await.unwrap_or(false)
+    }
+}
+
+pub(super) fn done(revision: Revision) -> WriteReply {
+    let outcome = Outcome::Done { revision };
+    WriteReply::Outcome { outcome, revision }
+}
+
+fn is_missing(reply: &WriteReply) -> bool {
+    reply.rejection() == Some(&Rejection::NoSuchGroup)
+}

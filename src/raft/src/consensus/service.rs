@@ -1,0 +1,348 @@
+//! Answers to the calls of other nodes.
+//!
+//! What does not live here: connections (`peers`), and the calling side (`network`, `write`, `formation`).
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_failover::detection::VoteAck;
+use cfgserver_io::lock;
+use cfgserver_leader::messages::{Requester, Write, WriteError, WriteReply};
+use cfgserver_model::{By, NodeId, Revision};
+use cfgserver_state::Command;
+use futures_util::future::{Either, select};
+use openraft::entry::RaftEntry;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+};
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use super::leader_api::Failure;
+use super::network::{AppendBody, SnapshotPiece, TransferBody, digest};
+use super::records::{decode, encode};
+use super::shared::Core;
+use super::types::{LogEntry, LogId, Snapshot, TypeConfig, Vote};
+use crate::peers::{Answer, Call, Caller, Purpose, Service};
+
+/// A snapshot may grow to this size: far more than any fleet's state.
+const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
+
+/// A heartbeat whose answer takes longer waits for the disk.
+const SLOW_HEARTBEAT: Duration = Duration::from_millis(5);
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ForwardBody {
+    write: Write,
+    /// REMOVE: the revision at which the client saw the group. A node that does not know this removes what is there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    seen: Option<Revision>,
+    /// The last change of users that the asking node knew when it permitted the write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    users: Option<Revision>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    by: By,
+}
+
+impl ForwardBody {
+    pub(super) fn new(write: Write, requester: Requester) -> Self {
+        let (write, seen) = write.into_known();
+        let Requester { users, by } = requester;
+        Self { write, seen, users, by }
+    }
+
+    fn into_write(self) -> (Write, Requester) {
+        let write = match (self.write, self.seen) {
+            (Write::Command(Command::Remove { name }), Some(seen)) => Write::RemoveSeen { name, seen },
+            (write, _) => write,
+        };
+        let (users, by) = (self.users, self.by);
+        (write, Requester { users, by })
+    }
+}
+
+/// The result of a forwarded write on the leader.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Forwarded {
+    pub(super) reply: WriteReply,
+    /// What the asking node must have applied before it answers its client.
+    pub(super) index: u64,
+}
+
+/// Answers the calls of other nodes.
+pub(super) struct RaftService(pub(super) Arc<Core>);
+
+/// An error that the caller gets as text.
+type Told = String;
+
+impl Service for RaftService {
+    fn call(&self, caller: Caller, call: Call, body: Bytes) -> Answer {
+        let core = self.0.clone();
+        Box::pin(async move {
+            core.contacts.heard(caller.id, core.clock.now());
+            let answer = core.answer(caller, call, body).await;
+            answer.map_err(|text| format!("ERR {text}"))
+        })
+    }
+}
+
+/// Why a node that has more than its leader does not follow.
+fn refuse_leader(index: u64, leader: NodeId) -> Told {
+    format!(
+        "the log of node {leader}, which leads, has another entry {index} than this node has applied: a majority of the \
+         cluster was started on older copies of its data, and lacks acknowledged writes. This node keeps what it has and \
+         stops. To go on without those writes, replace this node: CFG NODE REMOVE on another one, then an empty data \
+         directory, a new node id, and --join"
+    )
+}
+
+fn told(error: impl ToString) -> Told {
+    error.to_string()
+}
+
+impl Core {
+    async fn answer(self: &Arc<Self>, caller: Caller, call: Call, body: Bytes) -> Result<Vec<u8>, Told> {
+        if call == Call::Probe {
+            return self.probed().await.map(|answer| encode(&answer));
+        }
+        if !caller.in_cluster {
+            return Err("a node without a cluster may only probe".to_owned());
+        }
+        match call {
+            Call::Append => self.appended(&body).await,
+            Call::Vote => {
+                let request: VoteRequest<TypeConfig> = decode(&body).map_err(told)?;
+                self.connect_to_candidate(caller.id);
+                // A leader that hands over does not rely on its lease any more.
+                if !request.leadership_transfer {
+                    self.elections.await_end_of_promise(self.clock).await;
+                }
+                let response = self.raft.vote(request).await.map_err(told)?;
+                Ok(encode(&response))
+            }
+            Call::PreVote => {
+                self.elections.await_end_of_promise(self.clock).await;
+                let request: VoteRequest<TypeConfig> = decode(&body).map_err(told)?;
+                let last = request.last_log_id;
+                let mut response = self.raft.pre_vote(request).await.map_err(told)?;
+                // If the caller has more of the log, it refuses this node: then the caller must not wait.
+                response.vote_granted &= last != response.last_log_id || !self.elections.goes_before(caller.id);
+                Ok(encode(&response))
+            }
+            Call::Snapshot => self.received(caller.id, &body).await,
+            Call::Transfer => self.transferred(&body).await,
+            Call::Write => self.forwarded(&body).await,
+            Call::Votes => self.voted(caller.id, &body),
+            Call::Form => self.formed(&body).await,
+            Call::Adopt => self.adopted(&body).await,
+            Call::Retire => {
+                self.elections.retire();
+                self.fail(Failure::Removed);
+                Ok(Vec::new())
+            }
+            // Nodes of the first release send no facts with it.
+            Call::Ping if body.is_empty() => Ok(Vec::new()),
+            Call::Ping => {
+                let acknowledged = decode(&body).map_err(told)?;
+                Ok(encode(&self.remember(caller.id, acknowledged)))
+            }
+            Call::Probe => Ok(Vec::new()),
+        }
+    }
+
+    /// Clients' writes and this node's verdicts go to the next leader at once: they should not wait for a connection.
+    fn connect_to_candidate(&self, id: NodeId) {
+        let Some(address) = self.address_of(id) else { return };
+        for purpose in [Purpose::Forward, Purpose::Votes] {
+            self.links.get(id, &address, purpose).connect();
+        }
+    }
+
+    async fn appended(&self, body: &[u8]) -> Result<Vec<u8>, Told> {
+        let body: AppendBody = decode(body).map_err(told)?;
+        let (majority_ms, heartbeat) = (body.majority_ms, body.heartbeat);
+        let request = body.into_request();
+        let (vote, committed) = (request.vote, request.leader_commit);
+        if let Some(index) = self.contradiction(&request).map_err(told)? {
+            let text = refuse_leader(index, vote.leader_id.voted_for);
+            self.fail(Failure::Refused(text.clone()));
+            return Err(text);
+        }
+        let response = if heartbeat {
+            self.answer_heartbeat(request).await?
+        } else {
+            if !request.entries.is_empty() {
+                self.refuse_while_full().await?;
+            }
+            self.answer_entries(request).await?
+        };
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.heard_leader(&vote, committed.as_ref());
+            if let Some(age_ms) = majority_ms {
+                self.contacts.heard_majority(self.clock.now().minus(age_ms));
+            }
+        }
+        Ok(encode(&response))
+    }
+
+    /// Answers a heartbeat before earlier entries are on the disk. openraft waits for them, and with a slow disk the leader
+    /// would lose its lease. The lease only needs this node to have handled the heartbeat. openraft's core handles one
+    /// request after the other: when a later one is answered and the node still follows that leader, the heartbeat was
+    /// handled.
+    async fn answer_heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, Told> {
+        let vote = request.vote;
+        let follows = async {
+            tokio::time::sleep(SLOW_HEARTBEAT).await;
+            self.raft.with_raft_state(move |state| *state.vote_ref() == vote).await
+        };
+        let answer = pin!(self.raft.append_entries(request));
+        match select(answer, pin!(follows)).await {
+            Either::Left((response, _)) => response.map_err(told),
+            Either::Right((Ok(true), _)) => Ok(AppendEntriesResponse::Success),
+            Either::Right((_, answer)) => answer.await.map_err(told),
+        }
+    }
+
+    /// Answers the first entry of a new leader before it is on the disk, with what this node had before. openraft's leader
+    /// sends nothing else until that entry is answered, and with a slow disk all later entries would miss the first sync.
+    async fn answer_entries(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, Told> {
+        let (vote, prev) = (request.vote, request.prev_log_id);
+        let last = request.entries.last().map(RaftEntry::log_id);
+        let had = self.metrics().local_committed;
+        let begins_term = last.is_some_and(|last| last.leader_id.term == vote.leader_id.term)
+            && had.is_some_and(|had| had.leader_id.term < vote.leader_id.term && Some(had) >= prev && Some(had) < last)
+            && had.is_some_and(|had| self.durable.has(had.index));
+        if !begins_term || !self.contacts.is_first_answer(vote.leader_id.term) {
+            return self.raft.append_entries(request).await.map_err(told);
+        }
+        let taken = async {
+            tokio::time::sleep(SLOW_HEARTBEAT).await;
+            let holds = move |state: &openraft::RaftState<TypeConfig>| {
+                let has = |last: LogId| state.log_ids.get(last.index) == Some(last);
+                *state.vote_ref() == vote && last.is_some_and(has)
+            };
+            self.raft.with_raft_state(holds).await
+        };
+        let answer = pin!(self.raft.append_entries(request));
+        match select(answer, pin!(taken)).await {
+            Either::Left((response, _)) => response.map_err(told),
+            Either::Right((Ok(true), _)) => Ok(AppendEntriesResponse::PartialSuccess(had)),
+            Either::Right((_, answer)) => answer.await.map_err(told),
+        }
+    }
+
+    /// The first entry of a leader's request that differs from one that this node has applied. There is none unless a
+    /// majority has forgotten what it acknowledged: applied entries are never taken back.
+    fn contradiction(&self, request: &AppendEntriesRequest<TypeConfig>) -> std::io::Result<Option<u64>> {
+        let metrics = self.metrics();
+        // A former leader that was cut off has entries that were never committed. openraft refuses it.
+        let leads = request.vote.leader_id.term >= metrics.current_term;
+        let Some(applied) = metrics.last_applied.filter(|_| leads) else {
+            return Ok(None);
+        };
+        let ids = request
+            .prev_log_id
+            .into_iter()
+            .chain(request.entries.iter().map(RaftEntry::log_id));
+        for id in ids.take_while(|id| id.index <= applied.index) {
+            let own = if id.index == applied.index {
+                Some(applied)
+            } else {
+                let entry = self.store.read(id.index, id.index + 1, 1)?.pop();
+                entry
+                    .map(|(_, bytes)| decode::<LogEntry>(&bytes))
+                    .transpose()?
+                    .map(|entry| entry.log_id)
+            };
+            // What is in a snapshot only cannot be compared.
+            if own.is_some_and(|own| own != id) {
+                return Ok(Some(id.index));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A message of the leader of `vote` arrived. Its commit index counts once it has committed in its own term: before
+    /// that the leader may not know everything that was committed.
+    fn heard_leader(&self, vote: &Vote, committed: Option<&LogId>) {
+        let now = self.clock.now();
+        self.contacts.heard_leader(now);
+        let own = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
+        self.feed.heard(committed.filter(own).map(|id| id.index), now);
+    }
+
+    async fn received(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Told> {
+        self.refuse_while_full().await?;
+        let piece: SnapshotPiece = decode(body).map_err(told)?;
+        let vote = piece.vote;
+        let Some(snapshot) = self.assemble(from, piece)? else {
+            let own = self.metrics().vote;
+            return Ok(encode(&SnapshotResponse::<TypeConfig>::new(own)));
+        };
+        let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(told)?;
+        Ok(encode(&response))
+    }
+
+    /// Adds a piece; gives the snapshot when it was the last one.
+    fn assemble(&self, from: NodeId, piece: SnapshotPiece) -> Result<Option<Snapshot>, Told> {
+        let mut incoming = lock(&self.incoming);
+        if piece.offset == 0 {
+            incoming.insert(from, (piece.meta.clone(), BytesMut::new()));
+        }
+        let fits = |(meta, data): &&mut (_, BytesMut)| *meta == piece.meta && data.len() as u64 == piece.offset;
+        let Some((_, data)) = incoming.get_mut(&from).filter(fits) else {
+            incoming.remove(&from);
+            return Err("a piece of a snapshot is missing".to_owned());
+        };
+        if data.len() + piece.data.len() > SNAPSHOT_BYTES_MAX {
+            incoming.remove(&from);
+            return Err("the snapshot is too large".to_owned());
+        }
+        data.extend_from_slice(&piece.data);
+        if !piece.last {
+            return Ok(None);
+        }
+        let Some((meta, data)) = incoming.remove(&from) else {
+            return Ok(None);
+        };
+        let is_whole = |sent: &Bytes| *sent == digest(&meta, &data);
+        if !piece.digest.as_ref().is_none_or(is_whole) {
+            warn!(target: "cfgserver::raft", from, bytes = data.len(), "snapshot damaged on its way, refused");
+            return Err("the snapshot was damaged on its way".to_owned());
+        }
+        let snapshot = data.freeze();
+        Ok(Some(Snapshot { meta, snapshot }))
+    }
+
+    async fn transferred(&self, body: &[u8]) -> Result<Vec<u8>, Told> {
+        let body: TransferBody = decode(body).map_err(told)?;
+        let request = TransferLeaderRequest::new(body.from_leader, body.to, body.last_log_id);
+        let response = self.raft.handle_transfer_leader(request).await.map_err(told)?;
+        Ok(encode(&response))
+    }
+
+    async fn forwarded(self: &Arc<Self>, body: &[u8]) -> Result<Vec<u8>, Told> {
+        let body: ForwardBody = decode(body).map_err(told)?;
+        let (write, requester) = body.into_write();
+        let done: Result<Forwarded, WriteError> = self.write_here(&write, requester).await;
+        Ok(encode(&done))
+    }
+
+    fn voted(&self, from: NodeId, body: &[u8]) -> Result<Vec<u8>, Told> {
+        let report = decode(body).map_err(told)?;
+        let leads = self.leadership.borrow().me;
+        let ack = match self.leader_api.get().filter(|_| leads) {
+            Some(leader_api) => leader_api.votes(from, report),
+            None => VoteAck::NotLeader,
+        };
+        Ok(encode(&ack))
+    }
+}

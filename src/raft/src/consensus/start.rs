@@ -1,0 +1,367 @@
+//! From a data directory to a running node.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::runtime::Runtime;
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::tls::TlsClient;
+use cfgserver_io::watch;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Node, NodeId, NodeRole};
+use futures_util::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
+use tracing::{info, warn};
+
+use super::elections::{Elections, promise};
+use super::feed::{ApplySink, Feed};
+use super::formation::{meets_data, probe};
+use super::handle::Handle;
+use super::identity::{Identity, Origin};
+use super::leader_api::Leadership;
+use super::log::LogStore;
+use super::network::{NetworkFactory, Pulse};
+use super::sequences::{Noting, Turns};
+use super::service::RaftService;
+use super::shared::{Contacts, Core, Waiting};
+use super::state_machine::{Loaded, StateMachine};
+use super::tuning::Tuning;
+use super::types::RaftNode;
+use crate::peers::{Acceptor, CallError, HandshakeRefusal, LinkParts, Links, Local, Secret};
+use crate::storage::{Meta, Store};
+
+pub struct StartOptions {
+    pub node_id: NodeId,
+    /// `host:port` at which peers and clients reach it. With `--peers`, its own entry there is taken.
+    pub advertise: String,
+    /// How it comes to a cluster. Only an empty data directory reads this.
+    pub formation: Formation,
+    pub store: Arc<dyn Store>,
+    /// Random id of the data directory, if the disk has one; drawn otherwise. Read when the directory is new.
+    pub incarnation: Option<String>,
+    pub clock: Clock,
+    pub tasks: Tasks,
+    pub sink: Arc<dyn ApplySink>,
+    pub secret: Option<Secret>,
+    /// How to connect to other nodes by TLS; `None` for plain connections.
+    pub tls: Option<TlsClient>,
+    pub tuning: Tuning,
+}
+
+/// How an empty node comes to a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Formation {
+    Alone,
+    /// Founds one with these nodes, the own one included.
+    Peers(BTreeMap<NodeId, String>),
+    /// Waits to be added; the address is a node of the cluster.
+    Join(String),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error("the data directory cannot be read: {0}")]
+    Store(#[from] io::Error),
+    /// The data directory of another node.
+    #[error(
+        "the data directory belongs to node {found}, not to node {asked}: start it with that node id, or choose another directory"
+    )]
+    OtherNode { found: NodeId, asked: NodeId },
+    /// `--peers` does not name this node.
+    #[error("--peers does not contain this node's own id, {0}")]
+    NotAPeer(NodeId),
+    /// Peers beyond this machine, and no secret.
+    #[error("several nodes beyond loopback need a cluster secret: {0} is not on this machine")]
+    NoSecret(String),
+    /// The node may not be what it was started as.
+    #[error("{0}")]
+    Refused(String),
+    #[error("raft does not start: {0}")]
+    Raft(String),
+}
+
+/// Starts a node. The acceptor must be served before a cluster of several nodes can form. [`Handle::failed`] reports later
+/// failures.
+pub async fn start(options: StartOptions) -> Result<(Handle, Acceptor), StartError> {
+    let (waiting, advertise) = read_formation(&options)?;
+    let identity = own_identity(&options).await?;
+    let runtime = Runtime::start("cfgserver-raft")?;
+    let tasks = options.tasks.child();
+    let local = Local::new(
+        options.node_id,
+        identity.incarnation.clone(),
+        options.secret.clone(),
+        identity.cluster.clone(),
+    );
+    let local = Arc::new(local);
+    let links = Links::new(LinkParts {
+        local: local.clone(),
+        clock: options.clock,
+        tasks: tasks.clone(),
+        runtime: runtime.handle().clone(),
+        round_trip: options.tuning.round_trip,
+        tls: options.tls.clone(),
+    });
+    let node = Node {
+        address: advertise,
+        incarnation: identity.incarnation.clone(),
+        my_id: identity.my_id.clone(),
+        role: NodeRole::Learner,
+        labels: BTreeMap::new(),
+    };
+    let loaded = Loaded::from(options.store.as_ref())?;
+    let members = loaded.members();
+    if members.len() > 1 {
+        need_secret(&options, members.iter())?;
+    }
+    look_around(&options, &links, &loaded).await?;
+    let now = options.clock.now();
+    let lately = Arc::new(Mutex::default());
+    let noting = Noting {
+        sink: options.sink.clone(),
+        lately: lately.clone(),
+        clock: options.clock,
+        before: Mutex::default(),
+    };
+    let feed = Arc::new(Feed::start(Arc::new(noting), loaded.state.clone(), loaded.index(), now));
+    let round_trip = options.tuning.round_trip;
+    let has_promised = options.store.get(Meta::Vote)?.is_some() && members.len() > 1;
+    let bound = has_promised.then(|| promise(identity.round_trip(), round_trip));
+    let bound_ms = bound.map_or(0, |bound| bound.as_millis() as u64);
+    let elections = Arc::new(Elections::new(options.node_id, now.plus(bound_ms)));
+    let log = LogStore::new(options.store.clone());
+    let durable = log.durable()?;
+    let raft = start_raft(&options, &runtime, &links, loaded, feed.clone(), elections.clone(), log).await?;
+    let core = Arc::new(Core {
+        me: options.node_id,
+        node,
+        local: local.clone(),
+        links,
+        raft,
+        store: options.store.clone(),
+        feed,
+        clock: options.clock,
+        tasks: tasks.clone(),
+        runtime,
+        waiting,
+        round_trip,
+        write_limit: Duration::from_millis(options.tuning.write_ms),
+        identity: tokio::sync::Mutex::new(identity),
+        leader_api: OnceLock::new(),
+        leadership: watch::Sender::new(Leadership::default()),
+        failure: watch::Sender::new(None),
+        contacts: Contacts::default(),
+        elections,
+        durable,
+        incoming: Mutex::default(),
+        changing: tokio::sync::Mutex::new(()),
+        complaints: Mutex::default(),
+        members_by: Mutex::default(),
+        handing_over: AtomicU64::new(0),
+        lately,
+        turns: Turns::default(),
+    });
+    core.keep();
+    begin(&core).await?;
+    let service = Arc::new(RaftService(core.clone()));
+    let acceptor = Acceptor::new(local, service, core.runtime.handle().clone(), tasks);
+    Ok((Handle { core }, acceptor))
+}
+
+fn read_formation(options: &StartOptions) -> Result<(Waiting, String), StartError> {
+    let advertise = options.advertise.clone();
+    match &options.formation {
+        Formation::Alone => Ok((Waiting::Alone, advertise)),
+        Formation::Join(address) => {
+            need_secret(options, [address].into_iter())?;
+            Ok((Waiting::Adoption, advertise))
+        }
+        Formation::Peers(peers) => {
+            let own = peers
+                .get(&options.node_id)
+                .ok_or(StartError::NotAPeer(options.node_id))?;
+            if peers.len() == 1 {
+                return Ok((Waiting::Alone, own.clone()));
+            }
+            need_secret(options, peers.values())?;
+            Ok((Waiting::Founders(peers.clone()), own.clone()))
+        }
+    }
+}
+
+/// Refuses nodes beyond this machine without a secret.
+fn need_secret<'a>(options: &StartOptions, mut nodes: impl Iterator<Item = &'a String>) -> Result<(), StartError> {
+    let far = nodes.find(|address| !is_loopback(address));
+    match far.filter(|_| options.secret.is_none()) {
+        Some(far) => Err(StartError::NoSecret(far.clone())),
+        None => Ok(()),
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().to_canonical().is_loopback(),
+        Err(_) => address.rsplit_once(':').is_some_and(|(host, _)| host == "localhost"),
+    }
+}
+
+async fn own_identity(options: &StartOptions) -> Result<Identity, StartError> {
+    let round_trip = options.tuning.round_trip;
+    match Identity::load(options.store.as_ref())? {
+        Some(identity) if identity.node_id == options.node_id => {
+            if identity.round_trip() >= round_trip {
+                return Ok(identity);
+            }
+            // On the disk before a leader is promised anything for it.
+            let longer = identity.with_round_trip(round_trip);
+            longer.save(options.store.as_ref()).await?;
+            Ok(longer)
+        }
+        Some(identity) => Err(StartError::OtherNode {
+            found: identity.node_id,
+            asked: options.node_id,
+        }),
+        None => {
+            let identity = Identity::draw(options.node_id, options.incarnation.clone())?.with_round_trip(round_trip);
+            identity.save(options.store.as_ref()).await?;
+            info!(target: "cfgserver::raft", node = identity.node_id, my_id = %identity.my_id, "new data directory");
+            Ok(identity)
+        }
+    }
+}
+
+/// Checks with the nodes of `--peers` or `--join` whether this one may start. Nodes that do not answer do not object.
+async fn look_around(options: &StartOptions, links: &Links, loaded: &Loaded) -> Result<(), StartError> {
+    let others: Vec<(Option<NodeId>, String)> = match &options.formation {
+        Formation::Alone => Vec::new(),
+        Formation::Join(address) => vec![(None, address.clone())],
+        Formation::Peers(peers) => {
+            let others = peers.iter().filter(|(id, _)| **id != options.node_id);
+            others.map(|(id, address)| (Some(*id), address.clone())).collect()
+        }
+    };
+    let empty = loaded.index() == 0 && options.store.last()?.is_none();
+    let founds = matches!(options.formation, Formation::Peers(_));
+    let count = others.len();
+    let questions = others.into_iter().map(|(id, address)| async move {
+        let answer = probe(links, id, &address).await;
+        (id, address, answer)
+    });
+    let mut refusals = Vec::new();
+    for (id, address, answer) in join_all(questions).await {
+        match answer {
+            Ok(probed) if empty && founds && links.cluster().is_none() => {
+                if let Some(reason) = meets_data(id, &address, &probed) {
+                    return Err(StartError::Refused(reason));
+                }
+            }
+            // Nodes are replaced at their addresses, and `--peers` stays as it was: a member knows the others by its log.
+            Err(CallError::Refused(HandshakeRefusal::Node { .. })) if !empty => {}
+            Err(CallError::Refused(refusal)) => refusals.push((address, refusal)),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    if empty && defects::is_on(Mutation::EmptyNodeFounds) {
+        return Ok(());
+    }
+    // One refusal among several may be the fault of that peer. For an empty or removed node a single one is enough.
+    let enough = |refusals: usize| empty || refusals * 2 > count;
+    let removed = refusals.iter().any(|(_, refusal)| refusal.says_removed());
+    match refusals.first() {
+        Some((address, refusal)) if removed || enough(refusals.len()) => {
+            Err(StartError::Refused(format!("the node at {address} refuses: {refusal}")))
+        }
+        Some((address, refusal)) => {
+            warn!(target: "cfgserver::raft", %address, %refusal, "refused by a peer");
+            Ok(())
+        }
+        None => Ok(()),
+    }
+}
+
+async fn start_raft(
+    options: &StartOptions,
+    runtime: &Runtime,
+    links: &Links,
+    loaded: Loaded,
+    feed: Arc<Feed>,
+    elections: Arc<Elections>,
+    log: LogStore,
+) -> Result<RaftNode, StartError> {
+    let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
+    let config = Arc::new(options.tuning.config().map_err(|error| failed(&error))?);
+    let machine = StateMachine::new(options.store.clone(), loaded, feed, options.clock)?;
+    let pulse = Pulse::default();
+    let network = NetworkFactory::new(links.clone(), pulse.clone(), elections);
+    let id = options.node_id;
+    let node = RaftNode::new(id, config, network, log, machine);
+    let started = runtime.run(&options.tasks, "raft-start", node);
+    let started = started.await.ok_or_else(|| failed(&"its thread ended"))?;
+    let raft = started.map_err(|error| failed(&error))?;
+    _ = pulse.set(raft.metrics());
+    Ok(raft)
+}
+
+/// A node that was given a cluster but has no log yet may be a member elsewhere: it must not found another cluster
+/// under the same id.
+async fn check_origin(core: &Core) -> Result<(), StartError> {
+    let identity = core.identity.lock().await;
+    let (expected, how) = match &core.waiting {
+        Waiting::Alone => (Origin::Alone, "alone"),
+        Waiting::Founders(_) => (Origin::Founded, "with --peers"),
+        Waiting::Adoption => (Origin::Adopted, "with --join"),
+    };
+    match (&identity.cluster, identity.origin) {
+        (Some(cluster), origin) if origin != Some(expected) => Err(StartError::Refused(format!(
+            "this node was on its way into cluster {cluster} in another way and cannot go on {how}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Lets a node without a cluster found or join one. A lone voter leads at once.
+async fn begin(core: &Arc<Core>) -> Result<(), StartError> {
+    let failed = |error: &dyn std::fmt::Display| StartError::Raft(error.to_string());
+    if core.raft.is_initialized().await.map_err(|error| failed(&error))? {
+        let membership = core.raft.metrics().borrow_watched().membership_config.clone();
+        let known = membership.get_node(&core.me).map(|node| node.address.clone());
+        let moved_from = known.filter(|address| *address != core.node.address);
+        let voters: Vec<NodeId> = membership.voter_ids().collect();
+        if voters == [core.me] {
+            core.raft.trigger().elect(false).await.map_err(|error| failed(&error))?;
+            if moved_from.is_some() {
+                let core = core.clone();
+                let runtime = core.runtime.handle().clone();
+                core.tasks
+                    .clone()
+                    .spawn_on("raft-address", &runtime, async move { core.take_own_address().await });
+            }
+        } else if let Some(known) = moved_from {
+            let (id, address) = (core.me, &core.node.address);
+            warn!(
+                target: "cfgserver::raft", known, started_at = address,
+                "the cluster looks for this node at another address: start it there, or run CFG NODE MOVE {id} {address} on \
+                 another node"
+            );
+        }
+        return Ok(());
+    }
+    check_origin(core).await?;
+    match core.waiting.clone() {
+        Waiting::Alone => core.found_alone().await.map_err(|error| failed(&error)),
+        Waiting::Founders(founders) => {
+            let founding = core.tasks.until_stopped(core.clone().found(founders));
+            core.tasks.spawn_on("raft-founding", core.runtime.handle(), founding);
+            Ok(())
+        }
+        Waiting::Adoption => {
+            info!(target: "cfgserver::raft", node = core.me, address = core.node.address, "waiting to be added");
+            Ok(())
+        }
+    }
+}

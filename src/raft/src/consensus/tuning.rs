@@ -1,0 +1,94 @@
+//! Timeouts and limits of Raft.
+//!
+//! The times of elections belong together. A leader's lease outlasts two round trips and a heartbeat. A candidate waits for
+//! the end of the lease and then for a random time, so that two candidates seldom stand together.
+
+use std::time::Duration;
+
+use openraft::{Config, ConfigError, SnapshotPolicy};
+
+use crate::peers::RoundTrip;
+
+// Times for the usual round trip ([`RoundTrip`]).
+
+const HEARTBEAT_MS: u64 = 100;
+const ELECTION_MIN_MS: u64 = 300;
+/// The longest wait before an election, and the leader's lease.
+const LEASE_MS: u64 = 550;
+/// A leader without a majority is silent for so long, so that another one can be elected.
+const SILENCE_MS: u64 = 5_000;
+
+/// What an operator may set, and what tests set so that rare things happen often.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tuning {
+    /// The longest round trip between two nodes that costs no leader.
+    pub round_trip: RoundTrip,
+    /// How long a client's write may take.
+    pub write_ms: u64,
+    /// Entries between two snapshots.
+    pub snapshot_every: u64,
+    /// Entries that are kept although a snapshot has them.
+    pub keep_entries: u64,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            round_trip: RoundTrip::default(),
+            write_ms: 5_000,
+            snapshot_every: 20_000,
+            keep_entries: 10_000,
+        }
+    }
+}
+
+impl Tuning {
+    pub(super) fn config(self) -> Result<Config, ConfigError> {
+        let stretched = |ms| self.round_trip.stretch_ms(ms);
+        Config {
+            cluster_name: "cfgserver".to_owned(),
+            heartbeat_interval: stretched(HEARTBEAT_MS),
+            election_timeout_min: stretched(ELECTION_MIN_MS),
+            election_timeout_max: stretched(LEASE_MS),
+            enable_pre_vote: Some(true),
+            // A restarted leader asks for votes like any other.
+            enable_leader_restore: Some(false),
+            install_snapshot_timeout: 30_000,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
+            max_in_snapshot_log_to_keep: self.keep_entries,
+            purge_batch_size: 1_000.min(self.keep_entries.max(1)),
+            replication_lag_threshold: 40_000.max(2 * self.snapshot_every),
+            quorum_loss_probe_interval: Some(stretched(SILENCE_MS)),
+            ..Config::default()
+        }
+        .validate()
+    }
+}
+
+/// How long a node elects no other leader after a message of the present one. A leader that a majority has answered relies
+/// on that.
+pub(super) fn lease(round_trip: RoundTrip) -> Duration {
+    Duration::from_millis(round_trip.stretch_ms(LEASE_MS))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_outlasts_two_round_trips_and_a_heartbeat() {
+        for ms in [200, 300, 800] {
+            let round_trip = RoundTrip::from_ms(ms);
+            let config = Tuning {
+                round_trip,
+                ..Tuning::default()
+            }
+            .config()
+            .unwrap();
+            let lease_ms = lease(round_trip).as_millis() as u64;
+            assert_eq!(config.election_timeout_max, lease_ms);
+            assert!(lease_ms > 2 * ms + config.heartbeat_interval);
+        }
+    }
+}

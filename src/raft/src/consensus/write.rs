@@ -1,0 +1,303 @@
+//! Writes: here when this node leads, else forwarded to the leader, one hop.
+//!
+//! A write that was not sent may be tried again until the deadline. One that was sent and not answered never is: its
+//! outcome is unknown, and the error says so.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cfgserver_failover::detection::{VoteAck, VoteReport};
+use cfgserver_leader::conversations::to_be_managed;
+use cfgserver_leader::messages::{AdminRequest, Requester, Write, WriteError, WriteReply};
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Age, By, GroupName, Instant, NodeId, Revision};
+use cfgserver_state::{Command, Entry, Outcome, State};
+use openraft::errors::{ClientWriteError, RaftError};
+
+use super::handle::PEER_DOWN_MS;
+use super::records::{decode, encode};
+use super::requests::{Handler, RequestRow};
+use super::sequences::done;
+use super::service::{ForwardBody, Forwarded};
+use super::shared::Core;
+use super::types::TypeConfig;
+use crate::peers::{Call, CallError, Purpose};
+
+const TOO_OLD: &str = "not every node of the cluster understands this yet: upgrade all of them first";
+/// A report of verdicts is useless later.
+const REPORT_LIMIT: Duration = Duration::from_millis(500);
+/// A write that takes longer is one to a slow disk.
+const SLOW_WRITE: Duration = Duration::from_millis(200);
+/// How long a write that needs a higher level waits until every node has reported its level.
+const LEVELS_MS: Age = 2_000;
+/// Pause before a write that was not sent is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// Whether the cluster must be raised from `level` for a command of level `wanted`.
+fn must_raise(wanted: u32, level: u32) -> bool {
+    wanted > level.max(1)
+}
+
+/// Refuses level `wanted` unless every node understands it. `common`: the level that every node understands, if all have
+/// reported theirs.
+fn check_common(wanted: u32, common: Option<u32>) -> Result<(), WriteError> {
+    let reason = match common {
+        Some(common) if common >= wanted => return Ok(()),
+        Some(_) => TOO_OLD,
+        None => "a node of the cluster is silent, and may not understand this yet: start it, or remove it",
+    };
+    Err(WriteError::Refused(reason.to_owned()))
+}
+
+impl Core {
+    /// The same as [`Core::propose`], for callers that already hold the turn of the command's name.
+    pub(super) async fn put_into_log(&self, command: Command, by: By) -> Result<Forwarded, WriteError> {
+        self.raise_level_for(&command).await?;
+        let entry = Entry::proposed(command, self.clock.times(), by);
+        if defects::is_on(Mutation::EventBeforeCommit) {
+            self.feed.foretell(&entry);
+        }
+        let repeated = match &entry.command {
+            Command::Set { name, .. } => Some((name.clone(), entry.clone())),
+            _ => None,
+        };
+        let written = tokio::time::timeout(self.write_limit, self.raft.client_write(entry));
+        let written = tokio::select! {
+            biased;
+            written = written => written,
+            done = self.holds_already(repeated) => return Ok(done),
+        };
+        match written {
+            Ok(Ok(response)) => Ok(Forwarded {
+                index: response.log_id.index,
+                reply: response.data,
+            }),
+            Ok(Err(error)) => Err(write_error(error)),
+            Err(_) => Err(WriteError::Unknown),
+        }
+    }
+
+    /// Raises the level of the cluster if a command needs that and every node understands the command. Not sooner: a node
+    /// stops at an entry that it does not understand, so after that no node of an earlier version can join.
+    async fn raise_level_for(&self, command: &Command) -> Result<(), WriteError> {
+        let wanted = command.level();
+        if !must_raise(wanted, self.feed.state().header().level) {
+            return Ok(());
+        }
+        // A new leader learns the levels of the others with their next answers.
+        let until = self.clock.now().plus(LEVELS_MS);
+        while self.common_level(&self.metrics()).is_none() && self.clock.now() < until {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        check_common(wanted, self.common_level(&self.metrics()))?;
+        Box::pin(self.put_into_log(Command::Raise { level: wanted }, None)).await?;
+        Ok(())
+    }
+
+    /// Resolves when a repeated `SET`, whose entry takes long to be committed, changes nothing because the setting already
+    /// holds. Otherwise a client whose attempts all take longer than it waits would never get an `OK`. The entry stays in
+    /// the log, for its event.
+    async fn holds_already(&self, repeated: Option<(GroupName, Entry)>) -> Forwarded {
+        let Some((name, entry)) = repeated else {
+            return std::future::pending().await;
+        };
+        loop {
+            tokio::time::sleep(SLOW_WRITE).await;
+            // Without a turn the group may be on its way out of the state.
+            let Ok(_turn) = self.turns.of(&name, Duration::ZERO).await else {
+                continue;
+            };
+            let index = *self.feed.watch_applied().borrow();
+            let state = self.feed.state();
+            let mut after = State::clone(&state);
+            let outcome = cfgserver_state::apply(&mut after, &entry).outcome;
+            let same = matches!(outcome, Outcome::Done { .. }) && after.groups_changed_since(&state).next().is_none();
+            if same && self.holds_lease() {
+                let reply = done(state.revision());
+                return Forwarded { reply, index };
+            }
+        }
+    }
+
+    pub(super) async fn write_here(
+        self: &Arc<Self>,
+        write: &Write,
+        requester: Requester,
+    ) -> Result<Forwarded, WriteError> {
+        let Requester { users, by } = requester;
+        let leader_api = || match self.leader_api.get() {
+            Some(leader_api) if self.leadership.borrow().me => Ok(leader_api),
+            _ => Err(WriteError::NoLeader),
+        };
+        self.check_users(users)?;
+        let row = RequestRow::of(write);
+        self.check_room(row.no_room)?;
+        let reply = match row.handler {
+            Handler::Command(command) => {
+                let managed = to_be_managed(&self.feed.state(), command);
+                if let (Some(group), Ok(leader_api)) = (managed, leader_api()) {
+                    leader_api.may_manage(group).await?;
+                }
+                if let (Command::Monitor { .. } | Command::Configure { .. }, Ok(leader_api)) = (command, leader_api()) {
+                    leader_api.may_monitor(command.clone()).await?;
+                }
+                let resumed = match command {
+                    Command::Planned { change } => change.resumed_group(),
+                    _ => None,
+                };
+                let done = self.propose(command.clone(), by).await?;
+                if let (Some(group), Ok(leader_api)) = (resumed, leader_api()) {
+                    leader_api.resumed(group);
+                }
+                return Ok(done);
+            }
+            Handler::RemoveSeen { name, seen } => return self.remove_seen(name.clone(), seen, by).await,
+            Handler::Admin(request) => self.administer(request.clone(), by).await?,
+            Handler::Service(call) => call(leader_api()?.as_ref(), by).await?,
+        };
+        Ok(Forwarded {
+            reply,
+            index: *self.feed.watch_applied().borrow(),
+        })
+    }
+
+    /// Refuses a write that was permitted by a node which did not know the latest change of users: it may have been cut off
+    /// while its client lost the permission.
+    fn check_users(&self, known: Option<Revision>) -> Result<(), WriteError> {
+        let changed = self.feed.state().header().users_changed;
+        if known.is_none_or(|known| known >= changed) {
+            return Ok(());
+        }
+        let reason = "the users of the cluster have changed meanwhile, nothing was done: send it again";
+        Err(WriteError::Refused(reason.to_owned()))
+    }
+
+    /// Carries out a write, wherever the leader is. Resolves when it is applied on this node.
+    pub(super) async fn write(self: &Arc<Self>, write: Write, requester: Requester) -> Result<WriteReply, WriteError> {
+        let limit = RequestRow::of(&write).limit.or_usual(self.write_limit);
+        // A node that has itself removed may never see that applied.
+        let leaves = write == Write::Admin(AdminRequest::RemoveNode { id: self.me });
+        let until = self.clock.now().plus(limit.as_millis() as u64);
+        let done = self.try_until(write, requester, until).await?;
+        if leaves {
+            return Ok(done.reply);
+        }
+        let mut applied = self.feed.watch_applied();
+        let reached = applied.wait_for(|index| *index >= done.index);
+        match tokio::time::timeout(self.left(until), reached).await {
+            Ok(Ok(_)) => Ok(done.reply),
+            _ => Err(WriteError::Unknown),
+        }
+    }
+
+    /// Tries until it is done, refused, unknown, or the deadline is there.
+    async fn try_until(
+        self: &Arc<Self>,
+        write: Write,
+        requester: Requester,
+        until: Instant,
+    ) -> Result<Forwarded, WriteError> {
+        // Long limits are for the work, not for the wait for a majority.
+        let patience_ms = self.write_limit.as_millis() as u64;
+        let mut led_at = self.clock.now();
+        loop {
+            let leadership = *self.leadership.borrow();
+            // Raft remembers one that was cut off until the next is elected, and its connection would stay silent.
+            let leader = leadership
+                .leader
+                .filter(|leader| *leader == self.me || self.hears_leader());
+            if leader.is_some() {
+                led_at = self.clock.now();
+            }
+            let attempt = match leader {
+                Some(leader) if leader == self.me => self.write_here(&write, requester.clone()).await,
+                Some(leader) => self.forward(leader, &write, &requester, self.left(until)).await,
+                None => Err(WriteError::NoLeader),
+            };
+            match attempt {
+                Err(WriteError::NoLeader) if self.clock.now() < until.min(led_at.plus(patience_ms)) => {}
+                attempt => return attempt,
+            }
+            let mut changes = self.leadership.subscribe();
+            let changed = changes.wait_for(|now| *now != leadership);
+            _ = tokio::time::timeout(RETRY_PAUSE.min(self.left(until)), changed).await;
+        }
+    }
+
+    fn hears_leader(&self) -> bool {
+        let heard = self.contacts.leader();
+        heard.is_none_or(|heard| self.clock.now().since(heard) <= PEER_DOWN_MS)
+    }
+
+    async fn forward(
+        &self,
+        leader: NodeId,
+        write: &Write,
+        requester: &Requester,
+        limit: Duration,
+    ) -> Result<Forwarded, WriteError> {
+        let address = self.address_of(leader).ok_or(WriteError::NoLeader)?;
+        let link = {
+            let row = RequestRow::of(write);
+            if self.contacts.level(leader).is_some_and(|level| level < row.level) {
+                return Err(WriteError::Refused(TOO_OLD.to_owned()));
+            }
+            self.links.get(leader, &address, row.connection)
+        };
+        let body = encode(&ForwardBody::new(write.clone(), requester.clone()));
+        match link.call_within(Call::Write, body, limit).await {
+            Ok(answer) => decode::<Result<Forwarded, WriteError>>(&answer).map_err(|_| WriteError::Unknown)?,
+            Err(error) if error.not_sent() => Err(WriteError::NoLeader),
+            Err(_) => Err(WriteError::Unknown),
+        }
+    }
+
+    pub(super) async fn report_votes(&self, report: VoteReport) -> Result<VoteAck, WriteError> {
+        let leadership = *self.leadership.borrow();
+        let Some(leader) = leadership.leader else {
+            return Err(WriteError::NoLeader);
+        };
+        if leader == self.me {
+            let leader_api = self.leader_api.get().filter(|_| leadership.me);
+            return Ok(leader_api.map_or(VoteAck::NotLeader, |leader_api| leader_api.votes(self.me, report)));
+        }
+        let address = self.address_of(leader).ok_or(WriteError::NoLeader)?;
+        let link = self.links.get(leader, &address, Purpose::Votes);
+        let answer = link.call(Call::Votes, encode(&report), REPORT_LIMIT).await;
+        let answer = answer.map_err(|error| match error {
+            CallError::Lost(_) => WriteError::Unknown,
+            _ => WriteError::NoLeader,
+        })?;
+        decode(&answer).map_err(|error| WriteError::Refused(error.to_string()))
+    }
+
+    pub(super) fn left(&self, until: Instant) -> Duration {
+        Duration::from_millis(until.since(self.clock.now()))
+    }
+}
+
+/// What openraft's refusal means for a client.
+pub(super) fn write_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> WriteError {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => WriteError::NoLeader,
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) | RaftError::Fatal(_) => WriteError::Unknown,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => WriteError::Refused(error.to_string()),
+        RaftError::APIError(ClientWriteError::PreconditionFailed(error)) => WriteError::Refused(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_level_rises_when_a_command_needs_it_and_every_node_understands_that() {
+        assert!(!must_raise(1, 0), "a state without a level has the first one");
+        assert!(!must_raise(2, 2));
+        assert!(must_raise(2, 1) && must_raise(3, 1));
+        assert_eq!(check_common(2, Some(2)), Ok(()));
+        for common in [None, Some(1), Some(2)] {
+            assert!(matches!(check_common(3, common), Err(WriteError::Refused(_))));
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Serves the connections of other nodes, which the server's listener hands over.
+//!
+//! They move to the Raft thread at once, so that clients cannot delay them. Requests are started in their order and
+//! answered as they finish.
+//! What does not live here: what a call does.
+
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_io::net::{DetachedStream, Stream};
+use cfgserver_io::tasks::Tasks;
+use cfgserver_model::NodeId;
+use cfgserver_model::resp::Request;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime;
+use tokio::sync::oneshot;
+use tracing::{debug, warn};
+
+use super::codec::{Requests, put_answer};
+use super::handshake::{self, HELLO, HandshakeError};
+use super::{Call, Local};
+
+const GREETING_LIMIT: Duration = Duration::from_secs(2);
+/// Requests of one connection that run at the same time. At the limit the connection is not read.
+const WINDOW: usize = 128;
+/// Bytes of replies that wait to be written. At the limit the connection is not read.
+const OUT_BYTES_MAX: usize = 8 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Caller {
+    /// Its id. The handshake only proves that it knows the cluster secret.
+    pub id: NodeId,
+    /// Whether it belongs to this node's cluster; otherwise it belongs to none yet.
+    pub in_cluster: bool,
+}
+
+pub type Answer = Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>>;
+
+/// Answers the requests of other nodes. `call` must not block. The future that it returns is polled once before the
+/// next request is started.
+pub trait Service: Send + Sync {
+    fn call(&self, caller: Caller, call: Call, body: Bytes) -> Answer;
+}
+
+/// Takes over the connections of other nodes.
+#[derive(Clone)]
+pub struct Acceptor {
+    local: Arc<Local>,
+    service: Arc<dyn Service>,
+    runtime: runtime::Handle,
+    tasks: Tasks,
+}
+
+impl Acceptor {
+    /// An acceptor that serves its connections on `runtime`.
+    pub fn new(local: Arc<Local>, service: Arc<dyn Service>, runtime: runtime::Handle, tasks: Tasks) -> Self {
+        Self {
+            local,
+            service,
+            runtime,
+            tasks,
+        }
+    }
+
+    /// Whether a request of this name is from another node.
+    pub fn is_peer_request(name: &[u8]) -> bool {
+        name.get(..5)
+            .is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"RAFT."))
+    }
+
+    /// Serves a connection whose `first` request is from another node. `buffered` was read behind that request.
+    /// Resolves when the connection is closed; dropping the future closes it.
+    pub async fn serve(&self, stream: Stream, buffered: BytesMut, first: Request) {
+        let (mut ended, end) = oneshot::channel::<()>();
+        let peer = match stream.detach() {
+            Ok(stream) => Peer {
+                local: self.local.clone(),
+                service: self.service.clone(),
+                input: buffered,
+                stream,
+            },
+            Err(error) => return debug!(target: "cfgserver::peer", %error, "peer connection lost"),
+        };
+        let stopping = self.tasks.stopping();
+        self.tasks.spawn_on("peer-connection", &self.runtime, async move {
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => {}
+                () = ended.closed() => {}
+                () = peer.run(first.0) => {}
+            }
+            drop(ended);
+        });
+        _ = end.await;
+    }
+}
+
+struct Peer {
+    local: Arc<Local>,
+    service: Arc<dyn Service>,
+    input: BytesMut,
+    stream: DetachedStream,
+}
+
+impl Peer {
+    async fn run(self, first: Vec<Bytes>) {
+        if let Err(error) = self.serve(first).await {
+            debug!(target: "cfgserver::peer", %error, "peer connection ended");
+        }
+    }
+
+    async fn serve(mut self, first: Vec<Bytes>) -> io::Result<()> {
+        let mut stream = self.stream.attach()?;
+        if !first.first().is_some_and(|name| name.eq_ignore_ascii_case(HELLO)) {
+            stream
+                .write_all(b"-ERR RAFT requests need a RAFT.HELLO first\r\n")
+                .await?;
+            return stream.flush().await;
+        }
+        let greeting = handshake::answer(&mut stream, &mut self.input, &self.local, &first);
+        let greeted = match tokio::time::timeout(GREETING_LIMIT, greeting).await {
+            Ok(Ok(greeted)) => greeted,
+            Ok(Err(HandshakeError::Refused(refusal))) => {
+                let from = stream.peer_addr()?;
+                warn!(target: "cfgserver::peer", %from, %refusal, "peer refused");
+                return Ok(());
+            }
+            Ok(Err(HandshakeError::Io(error))) => return Err(error),
+            Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "handshake timed out")),
+        };
+        let caller = Caller {
+            id: greeted.from,
+            in_cluster: greeted.in_cluster,
+        };
+        pump(&mut stream, self.input, self.service.as_ref(), caller).await
+    }
+}
+
+type Working = FuturesUnordered<Pin<Box<dyn Future<Output = (u64, Result<Vec<u8>, String>)> + Send>>>;
+
+async fn pump(stream: &mut Stream, mut input: BytesMut, service: &dyn Service, caller: Caller) -> io::Result<()> {
+    let (mut reader, mut writer) = stream.split();
+    let mut working = Working::new();
+    let (mut requests, mut out) = (Requests::proved(), BytesMut::new());
+    loop {
+        let room = working.len() < WINDOW && out.len() < OUT_BYTES_MAX;
+        if room && let Some(request) = requests.decode(&mut input)? {
+            begin(service, caller, request, &mut working, &mut out).await?;
+            continue;
+        }
+        tokio::select! {
+            biased;
+            Some((number, answer)) = working.next() => put_answer(number, answer, &mut out),
+            written = writer.write_buf(&mut out), if !out.is_empty() => { written?; }
+            read = reader.read_buf(&mut input), if room => {
+                if read? == 0 {
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// Starts a request and polls it once, so that requests begin in their order.
+async fn begin(
+    service: &dyn Service,
+    caller: Caller,
+    request: Vec<Bytes>,
+    working: &mut Working,
+    out: &mut BytesMut,
+) -> io::Result<()> {
+    let invalid = |text| io::Error::new(io::ErrorKind::InvalidData, text);
+    let Ok([name, number, body]) = <[Bytes; 3]>::try_from(request) else {
+        return Err(invalid("a peer request has a name, a number and a body"));
+    };
+    let number = std::str::from_utf8(&number)
+        .ok()
+        .and_then(|digits| digits.parse::<u64>().ok());
+    let number = number.ok_or_else(|| invalid("a peer request has a number"))?;
+    let Some(call) = Call::parse(&name) else {
+        put_answer(number, Err("ERR unknown peer request".to_owned()), out);
+        return Ok(());
+    };
+    let mut answer = service.call(caller, call, body);
+    // Without tokio's cooperative budget: a request that is not polled here could be overtaken by the next one.
+    let first = std::future::poll_fn(|context| Poll::Ready(answer.as_mut().poll(context)));
+    match tokio::task::unconstrained(first).await {
+        Poll::Ready(answer) => put_answer(number, answer, out),
+        Poll::Pending => working.push(Box::pin(async move { (number, answer.await) })),
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_io::net;
+
+    use super::*;
+
+    struct NeverReplies;
+
+    impl Service for NeverReplies {
+        fn call(&self, _: Caller, _: Call, _: Bytes) -> Answer {
+            Box::pin(std::future::pending())
+        }
+    }
+
+    #[tokio::test]
+    async fn dropping_the_future_closes_the_connection() {
+        let node = |id: u64| Local::new(id, format!("incarnation of {id}"), None, None);
+        let runtime = runtime::Handle::current();
+        let acceptor = Acceptor::new(Arc::new(node(2)), Arc::new(NeverReplies), runtime, Tasks::default());
+        let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let served = async {
+            let (mut stream, mut input) = (listener.accept().await.unwrap().0, BytesMut::new());
+            let first = handshake::read_request(&mut stream, &mut input).await.unwrap();
+            acceptor.serve(stream, input, Request(first)).await;
+        };
+        let greeted = async {
+            let mut stream = net::connect(&address, GREETING_LIMIT).await.unwrap();
+            handshake::call(&mut stream, &node(1), Some(2)).await.unwrap();
+            stream
+        };
+        let mut stream = tokio::select! {
+            () = served => unreachable!("the connection was closed before the handshake ended"),
+            stream = greeted => stream,
+        };
+        let end = tokio::time::timeout(GREETING_LIMIT, stream.read_u8()).await;
+        assert!(end.is_ok_and(|read| read.is_err()), "the connection is still open");
+    }
+}

@@ -1,0 +1,82 @@
+//! Encodes and decodes the frames between nodes. A request is an array of bulk strings, a reply is `[number, body]` or
+//! `[number, error]`.
+//!
+//! What does not live here: RESP itself (`cfgserver_model::resp`), and what the frames mean.
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Decoder, Limits, Protocol, Reply, Request, encode};
+
+/// Limits until the other side has proved that it knows the cluster secret.
+const GREETING: Limits = Limits {
+    bulk_bytes_max: 8 << 10,
+    elements_max: 4,
+    line_bytes_max: 1 << 10,
+    request_bytes_max: 16 << 10,
+    has_inline: true,
+};
+const GREETING_ANSWER: AnswerLimits = AnswerLimits {
+    depth_max: 1,
+    elements_max: 1,
+    line_bytes_max: 8 << 10,
+    bulk_bytes_max: 8 << 10,
+    answer_bytes_max: 16 << 10,
+};
+
+pub(super) struct Requests(Decoder);
+
+impl Requests {
+    /// For the handshake.
+    pub(super) fn unproved() -> Self {
+        Self(Decoder::new(GREETING))
+    }
+
+    /// For a node that has proved that it knows the secret.
+    pub(super) fn proved() -> Self {
+        Self(Decoder::new(Limits::PEER))
+    }
+
+    /// Takes the next request out of `buffer`; `None` when more bytes are needed.
+    pub(super) fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<Vec<Bytes>>> {
+        let request = self.0.decode(buffer).map_err(invalid)?;
+        Ok(request.map(|Request(parts)| parts))
+    }
+}
+
+pub(super) struct Answers(AnswerDecoder);
+
+impl Answers {
+    /// For the handshake.
+    pub(super) fn unproved() -> Self {
+        Self(AnswerDecoder::new(GREETING_ANSWER))
+    }
+
+    /// For a node that has proved that it knows the secret.
+    pub(super) fn proved() -> Self {
+        Self(AnswerDecoder::new(AnswerLimits::PEER))
+    }
+
+    /// Takes the next reply out of `buffer`; `None` when more bytes are needed.
+    pub(super) fn decode(&mut self, buffer: &mut BytesMut) -> io::Result<Option<Reply>> {
+        self.0.decode(buffer).map_err(invalid)
+    }
+}
+
+/// Appends the reply to request `number`.
+pub(super) fn put_answer(number: u64, answer: Result<Vec<u8>, String>, out: &mut BytesMut) {
+    let answer = match answer {
+        Ok(body) => Reply::Bulk(body.into()),
+        Err(text) => Reply::error(text),
+    };
+    // The number counts the requests of one connection and never reaches the sign bit.
+    put(&Reply::Array(vec![Reply::Integer(number as i64), answer]), out);
+}
+
+pub(super) fn put(reply: &Reply, out: &mut BytesMut) {
+    encode(reply, Protocol::Resp2, out);
+}
+
+fn invalid(error: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error.to_string())
+}

@@ -1,0 +1,462 @@
+//! Connections to other nodes. A connection is opened at the first request, closed when it stalls, and opened again
+//! when it is needed.
+//!
+//! Requests are numbered and sent in their order; replies arrive in any order. The error tells whether a request was
+//! sent ([`CallError::not_sent`]). What does not live here: retries.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_io::net::{self, Stream};
+use cfgserver_io::tasks::Tasks;
+use cfgserver_io::tls::{TlsClient, TlsFault};
+use cfgserver_model::resp::{Reply, encode_request};
+use cfgserver_model::{ClusterId, Instant, NodeId};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime;
+use tokio::sync::{mpsc, oneshot};
+use tracing::{debug, warn};
+
+use super::codec::Answers;
+use super::handshake::{self, HandshakeError, HandshakeRefusal};
+use super::{Call, Local, RoundTrip};
+
+// The limits below hold for the usual round trip. [`RoundTrip`] stretches them for longer ones.
+
+const CONNECT_LIMIT: Duration = Duration::from_millis(1_000);
+/// Limit for connecting and the handshake, which take three round trips.
+const GREET_LIMIT: Duration = Duration::from_millis(2_000);
+/// After a failed attempt requests fail at once for this long.
+const PAUSE_MS: u64 = 50;
+/// Unanswered requests of one connection. Further ones wait in the queue.
+const WINDOW: usize = 64;
+/// Length of the queue. When it is full, the caller waits.
+const QUEUE: usize = 64;
+/// Bytes of requests that wait to be written. Beyond that, further ones wait in the queue.
+const OUT_BYTES_MAX: usize = 8 << 20;
+/// How often a connection is checked for overdue replies.
+const STALL_TICK: Duration = Duration::from_millis(100);
+/// When a reply takes longer, `PING` is sent: the other node may be alive, and waiting for its disk.
+const SLOW_MS: u64 = 300;
+
+/// What a connection is used for. Each purpose has its own connection, so that no request waits behind those of another
+/// purpose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Purpose {
+    Append,
+    Heartbeat,
+    Snapshot,
+    /// Elections and pings.
+    Election,
+    Forward,
+    /// Forwarded changes of the cluster, which take longer than writes.
+    Admin,
+    /// Verdicts of the probe.
+    Votes,
+    /// Requests to a node that is not in the cluster yet.
+    Contact,
+}
+
+impl Purpose {
+    /// The connection is closed when a reply is due and nothing has arrived for this long.
+    fn stall_ms(self) -> u64 {
+        match self {
+            Self::Append | Self::Heartbeat | Self::Election | Self::Votes => 1_000,
+            Self::Contact | Self::Forward => 6_000,
+            Self::Snapshot => 20_000,
+            Self::Admin => 120_000,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    /// The node cannot be reached; the request was not sent.
+    #[error("unreachable: {0}")]
+    Unreachable(String),
+    /// One of the two nodes refused the connection; the request was not sent.
+    #[error("refused: {0}")]
+    Refused(HandshakeRefusal),
+    /// The request may have been sent, but no reply came before the limit or the end of the connection.
+    #[error("no answer: {0}")]
+    Lost(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl CallError {
+    /// Whether the request was certainly not sent.
+    pub fn not_sent(&self) -> bool {
+        matches!(self, Self::Unreachable(_) | Self::Refused(_))
+    }
+}
+
+pub type Pending = oneshot::Receiver<Result<Bytes, CallError>>;
+
+struct Job {
+    call: Call,
+    body: Vec<u8>,
+    answer: oneshot::Sender<Result<Bytes, CallError>>,
+}
+
+/// A connection to one node. Clones share it, and it is closed when the last of them is dropped.
+#[derive(Clone, Debug)]
+pub struct Link {
+    address: Arc<str>,
+    jobs: mpsc::Sender<Job>,
+    round_trip: RoundTrip,
+}
+
+impl Link {
+    /// A link to the node `to` at `address`; `None` accepts any node. It connects at the first request.
+    pub fn open(parts: &LinkParts, to: Option<NodeId>, address: &str, purpose: Purpose) -> Self {
+        let (jobs, inbox) = mpsc::channel(QUEUE);
+        let address: Arc<str> = address.into();
+        let wire = Wire {
+            local: parts.local.clone(),
+            clock: parts.clock,
+            round_trip: parts.round_trip,
+            tls: parts.tls.clone(),
+            to,
+            address: address.clone(),
+            purpose,
+            next_number: 0,
+            logged: None,
+            logged_fault: None,
+        };
+        let running = parts.tasks.until_stopped(wire.run(inbox));
+        parts.tasks.spawn_on("peer-link", &parts.runtime, running);
+        let round_trip = parts.round_trip;
+        Self {
+            address,
+            jobs,
+            round_trip,
+        }
+    }
+
+    /// Opens the connection, if it is closed, so that the next request does not have to wait for that. Sends no
+    /// request.
+    pub fn connect(&self) {
+        let (answer, _) = oneshot::channel();
+        // A request without a caller opens the connection and is dropped there. A full queue has opened it already.
+        _ = self.jobs.try_send(Job {
+            call: Call::Ping,
+            body: Vec::new(),
+            answer,
+        });
+    }
+
+    /// Queues a request, and returns the future reply.
+    pub async fn start(&self, call: Call, body: Vec<u8>) -> Pending {
+        let (answer, pending) = oneshot::channel();
+        // If the task of the link has ended, `answer` is dropped, and the caller gets an error from `pending`.
+        _ = self.jobs.send(Job { call, body, answer }).await;
+        pending
+    }
+
+    /// Sends a request and waits for its reply. `limit` holds for the usual round trip, and is stretched for longer
+    /// ones.
+    pub async fn call(&self, call: Call, body: Vec<u8>, limit: Duration) -> Result<Bytes, CallError> {
+        self.call_within(call, body, self.round_trip.stretch(limit)).await
+    }
+
+    /// Sends a request and waits for its reply, at most `limit` whatever the round trip is: for a caller that must
+    /// itself reply within a fixed time.
+    pub async fn call_within(&self, call: Call, body: Vec<u8>, limit: Duration) -> Result<Bytes, CallError> {
+        let answer = async { self.start(call, body).await.await };
+        match tokio::time::timeout(limit, answer).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(_)) => Err(CallError::Lost("the node stops".to_owned())),
+            Err(_) => Err(CallError::Lost("timed out".to_owned())),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct LinkParts {
+    pub local: Arc<Local>,
+    pub clock: Clock,
+    pub tasks: Tasks,
+    pub runtime: runtime::Handle,
+    /// The longest round trip that the limits of the links have to allow for.
+    pub round_trip: RoundTrip,
+    /// How to connect to other nodes by TLS; `None` for plain connections.
+    pub tls: Option<TlsClient>,
+}
+
+/// The links of this node, one per node and purpose.
+#[derive(Clone, Debug)]
+pub struct Links {
+    parts: LinkParts,
+    open: Arc<Mutex<BTreeMap<(NodeId, Purpose), Link>>>,
+}
+
+impl Links {
+    pub fn new(parts: LinkParts) -> Self {
+        Self {
+            parts,
+            open: Arc::default(),
+        }
+    }
+
+    /// The link to a node, opened if there is none yet.
+    pub fn get(&self, id: NodeId, address: &str, purpose: Purpose) -> Link {
+        let mut open = lock(&self.open);
+        match open.get(&(id, purpose)) {
+            Some(link) if *link.address == *address => link.clone(),
+            _ => {
+                let link = Link::open(&self.parts, Some(id), address, purpose);
+                open.insert((id, purpose), link.clone());
+                link
+            }
+        }
+    }
+
+    /// A new link that is used by one caller, for example to a node that is not in the cluster yet.
+    pub fn contact(&self, to: Option<NodeId>, address: &str) -> Link {
+        Link::open(&self.parts, to, address, Purpose::Contact)
+    }
+
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.parts.local.cluster()
+    }
+
+    /// Closes the links to nodes that are not in the cluster any more.
+    pub fn keep(&self, is_member: impl Fn(NodeId) -> bool) {
+        let mut open = lock(&self.open);
+        open.retain(|(id, _), _| is_member(*id));
+    }
+}
+
+struct Wire {
+    local: Arc<Local>,
+    clock: Clock,
+    round_trip: RoundTrip,
+    tls: Option<TlsClient>,
+    to: Option<NodeId>,
+    address: Arc<str>,
+    purpose: Purpose,
+    next_number: u64,
+    /// The last refusal that was logged, so that it is logged only once.
+    logged: Option<HandshakeRefusal>,
+    /// The same for the last fault of TLS.
+    logged_fault: Option<TlsFault>,
+}
+
+impl Wire {
+    async fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
+        let mut failed: Option<(Instant, CallError)> = None;
+        while let Some(job) = jobs.recv().await {
+            if let Some((at, error)) = &failed
+                && self.clock.now().since(*at) < PAUSE_MS
+            {
+                _ = job.answer.send(Err(error.clone()));
+                continue;
+            }
+            match self.connect().await {
+                Ok(stream) => {
+                    failed = None;
+                    let error = self.pump(stream, job, &mut jobs).await;
+                    debug!(target: "cfgserver::peer", peer = self.to, address = %self.address, purpose = ?self.purpose,
+                        %error, "connection to a peer ended");
+                }
+                Err(error) => {
+                    _ = job.answer.send(Err(error.clone()));
+                    failed = Some((self.clock.now(), error));
+                }
+            }
+        }
+    }
+
+    async fn connect(&mut self) -> Result<Stream, CallError> {
+        match tokio::time::timeout(self.round_trip.stretch(GREET_LIMIT), self.greet()).await {
+            Ok(Ok(stream)) => {
+                (self.logged, self.logged_fault) = (None, None);
+                Ok(stream)
+            }
+            Ok(Err(HandshakeError::Io(error))) => {
+                if let Some(fault) = TlsFault::of(&error).filter(|fault| self.logged_fault.as_ref() != Some(fault)) {
+                    warn!(target: "cfgserver::peer", peer = self.to, address = %self.address, %fault,
+                        "no TLS connection to a peer");
+                    self.logged_fault = Some(fault.clone());
+                }
+                Err(CallError::Unreachable(error.to_string()))
+            }
+            Ok(Err(HandshakeError::Refused(refusal))) => {
+                // The caller of a contact logs the error itself.
+                if self.purpose != Purpose::Contact && self.logged.as_ref() != Some(&refusal) {
+                    warn!(target: "cfgserver::peer", peer = self.to, address = %self.address, %refusal,
+                        "connection to a peer refused");
+                    self.logged = Some(refusal.clone());
+                }
+                Err(CallError::Refused(refusal))
+            }
+            Err(_) => Err(CallError::Unreachable("connect timed out".to_owned())),
+        }
+    }
+
+    async fn greet(&self) -> Result<Stream, HandshakeError> {
+        let limit = self.round_trip.stretch(CONNECT_LIMIT);
+        let mut stream = net::connect_by(self.tls.as_ref(), &self.address, limit).await?;
+        handshake::call(&mut stream, &self.local, self.to).await?;
+        Ok(stream)
+    }
+
+    /// Sends requests and receives replies until the connection is closed. Then every unanswered request fails.
+    async fn pump(&mut self, mut stream: Stream, first: Job, jobs: &mut mpsc::Receiver<Job>) -> io::Error {
+        let mut flight = Flight::default();
+        self.launch(first, &mut flight);
+        let error = match self.carry(&mut stream, &mut flight, jobs).await {
+            Ok(()) => io::Error::other("no longer needed"),
+            Err(error) => error,
+        };
+        // The kernel may still hold requests. They must not be delivered after their callers got an error.
+        _ = stream.reset();
+        for (_, (_, answer)) in flight.waiting {
+            _ = answer.send(Err(CallError::Lost(error.to_string())));
+        }
+        error
+    }
+
+    fn launch(&mut self, job: Job, flight: &mut Flight) {
+        // The caller has given up. A request that arrives late can do harm.
+        if !job.answer.is_closed() {
+            self.send(job, flight);
+        }
+    }
+
+    fn send(&mut self, job: Job, flight: &mut Flight) {
+        let number = self.next_number;
+        self.next_number += 1;
+        let (name, digits) = (job.call.name().as_bytes(), number.to_string());
+        encode_request(&[name, digits.as_bytes(), &job.body], &mut flight.out);
+        flight.waiting.insert(number, (self.clock.now(), job.answer));
+    }
+
+    async fn carry(
+        &mut self,
+        stream: &mut Stream,
+        flight: &mut Flight,
+        jobs: &mut mpsc::Receiver<Job>,
+    ) -> io::Result<()> {
+        let (mut reader, mut writer) = stream.split();
+        let (mut input, mut answers) = (BytesMut::new(), Answers::proved());
+        loop {
+            let room = flight.waiting.len() < WINDOW && flight.out.len() < OUT_BYTES_MAX;
+            tokio::select! {
+                biased;
+                read = reader.read_buf(&mut input) => {
+                    if read? == 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                    flight.received_at = self.clock.now();
+                    while let Some(reply) = answers.decode(&mut input)? {
+                        flight.receive(reply)?;
+                    }
+                }
+                job = jobs.recv(), if room => match job {
+                    Some(job) => self.launch(job, flight),
+                    None => return Ok(()),
+                },
+                written = writer.write_buf(&mut flight.out), if !flight.out.is_empty() => { written?; }
+                () = tokio::time::sleep(STALL_TICK), if !flight.waiting.is_empty() => {
+                    let now = self.clock.now();
+                    let silent_ms = flight.silent_ms(now);
+                    if silent_ms > self.round_trip.stretch_ms(self.purpose.stall_ms()) {
+                        return Err(io::Error::new(io::ErrorKind::TimedOut, "no answer"));
+                    }
+                    let slow_ms = self.round_trip.stretch_ms(SLOW_MS);
+                    if silent_ms > slow_ms && now.since(flight.pinged_at) > slow_ms {
+                        flight.pinged_at = now;
+                        let (answer, _) = oneshot::channel();
+                        self.send(Job { call: Call::Ping, body: Vec::new(), answer }, flight);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Requests of one connection that were not answered yet.
+#[derive(Default)]
+struct Flight {
+    out: BytesMut,
+    waiting: BTreeMap<u64, (Instant, oneshot::Sender<Result<Bytes, CallError>>)>,
+    received_at: Instant,
+    pinged_at: Instant,
+}
+
+impl Flight {
+    /// For how long nothing has arrived although a reply is due.
+    fn silent_ms(&self, now: Instant) -> u64 {
+        let oldest = self.waiting.first_key_value().map(|(_, (sent, _))| *sent);
+        oldest.map_or(0, |sent| now.since(sent.max(self.received_at)))
+    }
+
+    fn receive(&mut self, reply: Reply) -> io::Result<()> {
+        let unexpected = || io::Error::new(io::ErrorKind::InvalidData, "unexpected answer");
+        let Reply::Array(parts) = reply else {
+            return Err(unexpected());
+        };
+        let Ok([Reply::Integer(number), answer]) = <[Reply; 2]>::try_from(parts) else {
+            return Err(unexpected());
+        };
+        let number = u64::try_from(number).map_err(|_| unexpected())?;
+        let Some((_, waiting)) = self.waiting.remove(&number) else {
+            return Err(unexpected());
+        };
+        // An error means that the caller has given up.
+        _ = waiting.send(match answer {
+            Reply::Bulk(body) => Ok(body),
+            Reply::Error(text) => Err(CallError::Failed(text.into_owned())),
+            _ => return Err(unexpected()),
+        });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    fn node(id: u64) -> Arc<Local> {
+        Arc::new(Local::new(id, format!("incarnation of {id}"), None, None))
+    }
+
+    #[tokio::test]
+    async fn a_request_that_has_failed_is_not_delivered_later() {
+        let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let parts = LinkParts {
+            local: node(1),
+            clock: Clock::start(),
+            tasks: Tasks::default(),
+            runtime: runtime::Handle::current(),
+            round_trip: RoundTrip::default(),
+            tls: None,
+        };
+        let link = Link::open(&parts, Some(2), &address, Purpose::Votes);
+        let call = link.call(Call::Votes, vec![0; 1 << 20], Duration::from_secs(30));
+        let never_reads = async {
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut input = BytesMut::new();
+            let hello = handshake::read_request(&mut stream, &mut input).await.unwrap();
+            handshake::answer(&mut stream, &mut input, &node(2), &hello)
+                .await
+                .unwrap();
+            stream
+        };
+        let (answer, mut stream) = tokio::join!(call, never_reads);
+        assert!(matches!(answer, Err(CallError::Lost(_))), "{answer:?}");
+        let mut rest = Vec::new();
+        let end = stream.read_to_end(&mut rest).await;
+        assert_eq!(end.map_err(|error| error.kind()), Err(io::ErrorKind::ConnectionReset));
+        assert!(rest.len() < 1 << 20, "the whole request was delivered");
+    }
+}

@@ -1,0 +1,126 @@
+//! The identity of this node for handshakes, and the nodes that it accepts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Mutex, MutexGuard};
+
+use cfgserver_io::lock;
+use cfgserver_model::{ClusterId, NodeId};
+
+/// The cluster secret. Nodes only accept connections from nodes that know it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(Vec<Vec<u8>>);
+
+impl Secret {
+    pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
+        Self(vec![bytes.into()])
+    }
+
+    /// Adds the form in which earlier versions read the same secret from its file, so that they can still connect.
+    #[must_use]
+    pub fn or_as_saved(mut self, bytes: &[u8]) -> Self {
+        if !self.0.iter().any(|known| known == bytes) {
+            self.0.push(bytes.to_vec());
+        }
+        self
+    }
+
+    /// Adds the former secret, so that nodes that have only that one can still connect.
+    #[must_use]
+    pub fn or_previous(mut self, previous: Self) -> Self {
+        for key in previous.0 {
+            self = self.or_as_saved(&key);
+        }
+        self
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+/// This node in handshakes.
+#[derive(Debug)]
+pub struct Local {
+    pub id: NodeId,
+    /// Random id of its data directory.
+    pub incarnation: String,
+    /// The cluster secret; without one the node only connects to nodes on the same machine.
+    pub secret: Option<Secret>,
+    known: Mutex<Known>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    cluster: Option<ClusterId>,
+    incarnations: BTreeMap<NodeId, String>,
+    removed: BTreeSet<NodeId>,
+    /// Index of the key for the next first proof.
+    first_key: usize,
+}
+
+impl Local {
+    /// A node of `cluster`, or of none yet.
+    pub fn new(id: NodeId, incarnation: String, secret: Option<Secret>, cluster: Option<ClusterId>) -> Self {
+        Self {
+            id,
+            incarnation,
+            secret,
+            known: Mutex::new(Known {
+                cluster,
+                ..Known::default()
+            }),
+        }
+    }
+
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.known().cluster.clone()
+    }
+
+    pub fn set_cluster(&self, cluster: ClusterId) {
+        self.known().cluster = Some(cluster);
+    }
+
+    pub fn set_nodes(&self, incarnations: BTreeMap<NodeId, String>, removed: BTreeSet<NodeId>) {
+        let mut known = self.known();
+        known.incarnations = incarnations;
+        known.removed = removed;
+    }
+
+    /// The incarnation that a node must have; `None` for an unknown node.
+    pub fn incarnation_of(&self, id: NodeId) -> Option<String> {
+        self.known().incarnations.get(&id).cloned()
+    }
+
+    pub fn is_removed(&self, id: NodeId) -> bool {
+        self.known().removed.contains(&id)
+    }
+
+    /// The keys for proofs: each form of the secret, then of the former one.
+    pub(super) fn keys(&self) -> Vec<&[u8]> {
+        match &self.secret {
+            Some(secret) => secret.0.iter().map(Vec::as_slice).collect(),
+            None => vec![&[]],
+        }
+    }
+
+    /// The key for the first proof to a caller. The node has to send it before it knows which secret the caller has, and
+    /// callers of earlier versions read no other proof.
+    pub(super) fn first_key(&self) -> &[u8] {
+        let keys = self.keys();
+        keys[self.known().first_key % keys.len()]
+    }
+
+    /// Selects the next key, after a caller has closed the connection because of a proof with `key`. Callers connect
+    /// again, and the next first proof may have the key that they know.
+    pub(super) fn change_first_key(&self, key: &[u8]) {
+        let used = self.keys().iter().position(|known| *known == key);
+        self.known().first_key = used.map_or(0, |used| used + 1);
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        lock(&self.known)
+    }
+}

@@ -1,0 +1,142 @@
+//! Tests that nodes can connect while the cluster secret is exchanged, if their secret files were saved by different
+//! editors, and if one of them is an older version.
+
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cfgserver_io::net;
+use cfgserver_model::resp::{Reply, encode_request};
+use tokio::io::AsyncWriteExt;
+
+use super::codec::Answers;
+use super::handshake::{HELLO, Hello, PROOF, Welcome, answer, call, pack, prove, read_answer, read_request, unpack};
+use super::{Local, PROTOCOL, Secret};
+
+const SAVED: &[u8] = b"\xef\xbb\xbfsesame";
+
+fn node(id: u64, secret: Secret) -> Local {
+    Local::new(id, format!("ab0{id}"), Some(secret), None)
+}
+
+/// Has `callee` answer one connection, on which `caller` does the handshake. Returns whether both accept it.
+async fn handshake(callee: &Local, caller: impl AsyncFnOnce(net::Stream) -> bool) -> bool {
+    let listener = net::listen("127.0.0.1:0".parse().unwrap()).unwrap();
+    let place = listener.local_addr().unwrap().to_string();
+    let calling = async { caller(net::connect(&place, Duration::from_secs(5)).await.unwrap()).await };
+    let answering = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut buffer = BytesMut::new();
+        let first: Vec<Bytes> = read_request(&mut stream, &mut buffer).await.unwrap();
+        answer(&mut stream, &mut buffer, callee, &first).await.is_ok()
+    };
+    let (called, answered) = tokio::join!(calling, answering);
+    called && answered
+}
+
+async fn connects(caller: &Local, callee: &Local) -> bool {
+    handshake(callee, async |mut stream| call(&mut stream, caller, None).await.is_ok()).await
+}
+
+/// Says HELLO as node 1. Returns that, and the welcome.
+async fn say_hello(stream: &mut net::Stream) -> (Hello, Welcome) {
+    let hello = Hello {
+        cluster: None,
+        from: 1,
+        to: None,
+        incarnation: "ab01".to_owned(),
+        expected: None,
+        nonce: Bytes::from_static(&[1; 32]),
+    };
+    let protocol = PROTOCOL.to_string();
+    let reply = exchange(stream, &[HELLO, protocol.as_bytes(), &pack(&hello)]).await;
+    let Reply::Bulk(welcome) = reply else {
+        panic!("{reply:?}");
+    };
+    (hello, unpack(&welcome).unwrap())
+}
+
+async fn exchange(stream: &mut net::Stream, request: &[&[u8]]) -> Reply {
+    let mut out = BytesMut::new();
+    encode_request(request, &mut out);
+    stream.write_all(&out).await.unwrap();
+    read_answer(stream, &mut BytesMut::new(), &mut Answers::unproved())
+        .await
+        .unwrap()
+}
+
+/// Whether a node accepts a caller of an earlier version, which has one secret, and reads one proof.
+async fn earlier_version_connects(secret: &[u8], callee: &Local) -> bool {
+    handshake(callee, async |mut stream| {
+        let (hello, welcome) = say_hello(&mut stream).await;
+        if prove(secret, "callee", &hello, &welcome) != welcome.proof {
+            return false;
+        }
+        let proof = prove(secret, "caller", &hello, &welcome);
+        matches!(exchange(&mut stream, &[PROOF, &proof]).await, Reply::Simple(_))
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_proof_is_of_no_use_on_another_connection() {
+    let callee = node(2, Secret::new("sesame"));
+    let mut seen = None;
+    for accepted in [true, false] {
+        let connected = handshake(&callee, async |mut stream| {
+            let (hello, welcome) = say_hello(&mut stream).await;
+            let proof = seen.get_or_insert_with(|| prove(b"sesame", "caller", &hello, &welcome));
+            matches!(exchange(&mut stream, &[PROOF, proof]).await, Reply::Simple(_))
+        });
+        assert_eq!(connected.await, accepted);
+    }
+}
+
+#[tokio::test]
+async fn nodes_with_either_form_of_the_secret_connect_at_once() {
+    let new = || Secret::new("sesame").or_as_saved(SAVED);
+    for (other, what) in [
+        (Secret::new(SAVED), "an earlier version with the same file"),
+        (Secret::new("sesame"), "a clean file"),
+        (new(), "the same"),
+    ] {
+        let (new, other) = (node(1, new()), node(2, other));
+        assert!(connects(&new, &other).await, "calls {what}");
+        assert!(connects(&other, &new).await, "is called by {what}");
+    }
+}
+
+#[tokio::test]
+async fn nodes_connect_at_once_in_each_step_of_an_exchange_of_the_secret() {
+    let former = || Secret::new("sesame").or_as_saved(SAVED);
+    let both = || Secret::new("basil").or_previous(former());
+    let new = || Secret::new("basil");
+    for (one, other) in [(former(), both()), (both(), both()), (both(), new()), (new(), new())] {
+        let (one, other) = (node(1, one), node(2, other));
+        for _ in 0..2 {
+            assert!(connects(&one, &other).await && connects(&other, &one).await);
+        }
+    }
+    let (former, new) = (node(1, former()), node(2, new()));
+    for _ in 0..3 {
+        assert!(!connects(&former, &new).await && !connects(&new, &former).await);
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_version_connects_after_a_few_attempts_and_then_at_once() {
+    let both = node(
+        2,
+        Secret::new("basil").or_previous(Secret::new("sesame").or_as_saved(SAVED)),
+    );
+    for secret in [&b"sesame"[..], SAVED, b"basil"] {
+        let mut attempts = 1;
+        while !earlier_version_connects(secret, &both).await {
+            attempts += 1;
+            assert!(attempts <= 3, "{secret:?} is not accepted");
+        }
+        assert!(earlier_version_connects(secret, &both).await, "{secret:?}");
+    }
+    assert!(!earlier_version_connects(b"parsley", &both).await);
+}

@@ -1,0 +1,102 @@
+//! The disk of a node: Raft log, vote, applied state and identity, all as bytes.
+//!
+//! There is one database with one write-ahead log. So writes become durable in their order, and after a crash the state
+//! is never ahead of the log. Only this folder names rocksdb.
+//! What does not live here: Raft, and what the bytes mean.
+
+mod bounds;
+#[cfg(any(test, feature = "test-support"))]
+pub mod memory;
+#[cfg(feature = "rocksdb")]
+mod rocks;
+
+use std::io;
+
+pub use bounds::{Bounds, take_bytes};
+use cfgserver_model::macros::listed_enum;
+use cfgserver_state::Record;
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) use memory::MemoryStore;
+#[cfg(feature = "rocksdb")]
+pub use rocks::{OpenError, RocksStore};
+
+/// Table files that the database keeps open. It usually has one or two dozen, and opens others when it needs them.
+pub const OPEN_TABLES_MAX: u16 = 48;
+
+/// Called once, when a write is durable or has failed. A store calls its callbacks in the order of the writes, one at a
+/// time. A callback must not write to the store: it can run on the thread that makes writes durable, and would wait for
+/// itself.
+pub type OnDurable = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// The disk of a node: `RocksStore` in production, `MemoryStore` in tests.
+///
+/// Every method may block for a short disk write. An error is final: the caller has to end the process.
+pub trait Store: Send + Sync + 'static {
+    /// Appends log entries, in ascending order without gaps. They can be read when this returns; `done` is called when
+    /// they are durable.
+    fn append(&self, entries: Vec<(u64, Vec<u8>)>, done: OnDurable) -> io::Result<()>;
+
+    /// The existing entries with `from <= index < until`, in ascending order. Returns up to `bytes_max` bytes, but at
+    /// least one entry.
+    fn read(&self, from: u64, until: u64, bytes_max: usize) -> io::Result<Vec<(u64, Vec<u8>)>>;
+
+    fn last(&self) -> io::Result<Option<(u64, Vec<u8>)>>;
+
+    /// Removes the entries from `index` on. Becomes durable with the next durable write.
+    fn truncate(&self, index: u64) -> io::Result<()>;
+
+    /// Removes the entries up to and including `index`, and stores `marker` under [`Meta::Purged`], as one write.
+    fn purge(&self, index: u64, marker: Vec<u8>) -> io::Result<()>;
+
+    /// Stores a value. Becomes durable with the next durable write.
+    fn put(&self, key: Meta, value: Vec<u8>) -> io::Result<()>;
+
+    /// Stores a value; `done` is called when it is durable.
+    fn put_durable(&self, key: Meta, value: Vec<u8>, done: OnDurable) -> io::Result<()>;
+
+    fn get(&self, key: Meta) -> io::Result<Option<Vec<u8>>>;
+
+    /// Writes changed state records and their metadata as one write. Becomes durable with the next durable write.
+    fn write_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()>;
+
+    /// Replaces the whole state and its metadata as one write, which is durable when this returns.
+    fn replace_state(&self, records: &[Record], meta: Vec<(Meta, Vec<u8>)>) -> io::Result<()>;
+
+    fn state(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
+
+    /// How much room the disk has.
+    fn room(&self) -> Room {
+        Room::Enough
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+}
+
+/// How much room a disk has. A store does not refuse writes because of it: the caller decides which ones are necessary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Room {
+    /// Enough for all writes.
+    #[default]
+    Enough,
+    /// Changes by clients must be refused.
+    Short,
+    /// Only votes may be written.
+    Full,
+}
+
+listed_enum! {
+    /// Keys of the values that are stored besides log and state.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Meta {
+        Vote,
+        Committed,
+        Purged,
+        /// The last applied log id and the membership, written together with the state.
+        Applied,
+        Snapshot,
+        /// The node, cluster and incarnation to which this directory belongs.
+        Identity,
+    }
+}

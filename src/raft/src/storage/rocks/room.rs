@@ -1,0 +1,306 @@
+//! Monitors the free space of the disk.
+//!
+//! A node has to end when a write of its database fails, so the database must never find the disk full. The node
+//! therefore reserves space (`ballast`), releases it in steps when other programs fill the disk, and reports early that
+//! space is low ([`Room`]), so that fewer writes are accepted.
+//! What does not live here: which writes are refused (`crate::consensus`).
+
+use std::io;
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use cfgserver_io::clock::Clock;
+use cfgserver_io::lock;
+use cfgserver_model::Instant;
+use tracing::{info, warn};
+
+use crate::storage::Room;
+use crate::storage::rocks::ballast::Ballast;
+
+const MIB: u64 = 1 << 20;
+
+/// Size of the ballast on a disk with enough space.
+const BALLAST: u64 = 48 * MIB;
+/// This part of the ballast is kept for the next start, because opening the database needs more space than running it.
+const FOR_OPENING: u64 = 24 * MIB;
+/// The ballast shrinks in steps of this size. If other programs use up one step at once, the next one is still there.
+const STEP: u64 = 8 * MIB;
+const STEP_EVERY_MS: u64 = 1_000;
+/// Space to write out all buffers of the database. With less free space the disk counts as full.
+const FULL: u64 = 8 * MIB;
+/// Space is low below this, until there is [`ENOUGH`] again.
+const SHORT: u64 = 16 * MIB;
+const ENOUGH: u64 = 32 * MIB;
+/// Below this a warning is logged.
+const SOON_SHORT: u64 = 256 * MIB;
+/// Stands for free space that could not be read yet.
+const UNKNOWN: u64 = u64::MAX;
+
+/// How often the free space is read. It is read more often when the disk could be full before the next time.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LOOK_OFTEN: Duration = Duration::from_millis(10);
+const LOOK_OFTEN_BELOW: u64 = 1024 * MIB;
+
+/// What follows from the free space: how much room to report, and the new size of the ballast.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Verdict {
+    room: Room,
+    ballast: u64,
+}
+
+fn judge(before: Room, free: u64, held: u64) -> Verdict {
+    let room = match before {
+        Room::Enough if free >= SHORT => Room::Enough,
+        _ if free >= ENOUGH => Room::Enough,
+        _ if free < FULL => Room::Full,
+        _ => Room::Short,
+    };
+    let ballast = if free < FULL {
+        // Never grows here: the last start may have needed the whole ballast.
+        held.saturating_sub(STEP).max(FOR_OPENING).min(held)
+    } else {
+        let whole_mib = |bytes: u64| bytes / MIB * MIB;
+        let for_opening = FOR_OPENING.saturating_sub(held).min(free.saturating_sub(SHORT + STEP));
+        let rest = (BALLAST.saturating_sub(held + for_opening)).min(free.saturating_sub(for_opening + ENOUGH));
+        held + whole_mib(for_opening + rest)
+    };
+    Verdict { room, ballast }
+}
+
+/// The monitoring thread. It ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct RoomWatch {
+    room: Arc<AtomicU8>,
+    free: Arc<AtomicU64>,
+    running: Option<SyncSender<()>>,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+impl RoomWatch {
+    /// Checks the disk once, and starts the thread.
+    pub(super) fn start(ballast: Ballast) -> io::Result<Self> {
+        let room = Arc::new(AtomicU8::new(Room::Enough as u8));
+        let free = Arc::new(AtomicU64::new(UNKNOWN));
+        let (running, ended) = sync_channel::<()>(1);
+        let mut watched = Watched::new(ballast, room.clone(), free.clone());
+        let mut pause = watched.check();
+        let thread = std::thread::Builder::new()
+            .name("disk-room".to_owned())
+            .spawn(move || {
+                while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(pause) {
+                    pause = watched.check();
+                }
+            })?;
+        Ok(Self {
+            room,
+            free,
+            running: Some(running),
+            thread: Mutex::new(Some(thread)),
+        })
+    }
+
+    pub(super) fn room(&self) -> Room {
+        read(&self.room)
+    }
+
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        Some(self.free.load(Ordering::Relaxed)).filter(|free| *free != UNKNOWN)
+    }
+}
+
+impl Drop for RoomWatch {
+    fn drop(&mut self) {
+        self.running = None;
+        let thread = lock(&self.thread).take();
+        // An error means that the thread has panicked: it has ended then as well.
+        _ = thread.map(JoinHandle::join);
+    }
+}
+
+fn read(room: &AtomicU8) -> Room {
+    match room.load(Ordering::SeqCst) {
+        number if number == Room::Full as u8 => Room::Full,
+        number if number == Room::Short as u8 => Room::Short,
+        _ => Room::Enough,
+    }
+}
+
+/// The state of the thread between two checks.
+struct Watched {
+    ballast: Ballast,
+    room: Arc<AtomicU8>,
+    free: Arc<AtomicU64>,
+    clock: Clock,
+    stepped: Option<Instant>,
+    warned: bool,
+    /// The file system cannot reserve space.
+    cannot_grow: bool,
+}
+
+impl Watched {
+    fn new(ballast: Ballast, room: Arc<AtomicU8>, free: Arc<AtomicU64>) -> Self {
+        Self {
+            ballast,
+            room,
+            free,
+            clock: Clock::start(),
+            stepped: None,
+            warned: false,
+            cannot_grow: false,
+        }
+    }
+
+    /// Checks the disk and resizes the ballast. Returns the pause before the next check.
+    fn check(&mut self) -> Duration {
+        let Some(free) = self.ballast.free() else {
+            return LOOK_EVERY;
+        };
+        self.free.store(free, Ordering::Relaxed);
+        let (before, held) = (read(&self.room), self.ballast.held());
+        let verdict = judge(before, free, held);
+        if verdict.room != before {
+            self.room.store(verdict.room as u8, Ordering::SeqCst);
+            log_change(verdict.room, free);
+        }
+        self.warn_early(free);
+        self.resize(held, verdict.ballast);
+        if free < LOOK_OFTEN_BELOW {
+            LOOK_OFTEN
+        } else {
+            LOOK_EVERY
+        }
+    }
+
+    fn warn_early(&mut self, free: u64) {
+        let soon = free < SOON_SHORT;
+        if soon && !self.warned {
+            warn!(
+                target: "cfgserver::store", free_mib = free / MIB, refused_below_mib = SHORT / MIB,
+                "disk of the data directory is nearly full: free space before changes are refused"
+            );
+        }
+        // The next warning comes after there was clearly more space.
+        self.warned = soon || (self.warned && free < 2 * SOON_SHORT);
+    }
+
+    fn resize(&mut self, held: u64, wanted: u64) {
+        let now = self.clock.now();
+        let is_due = wanted > held || self.stepped.is_none_or(|then| now.since(then) >= STEP_EVERY_MS);
+        if wanted == held || !is_due || (wanted > held && self.cannot_grow) {
+            return;
+        }
+        match self.ballast.resize(wanted) {
+            Ok(()) if wanted < held => {
+                self.stepped = Some(now);
+                warn!(target: "cfgserver::store", ballast_mib = wanted / MIB, "disk full, ballast reduced");
+            }
+            Ok(()) => {}
+            // Other programs have used the space meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
+            Err(error) => {
+                self.cannot_grow = true;
+                info!(target: "cfgserver::store", %error, "file system cannot reserve space, running without ballast");
+            }
+        }
+    }
+}
+
+fn log_change(room: Room, free: u64) {
+    let free_mib = free / MIB;
+    match room {
+        Room::Enough => info!(target: "cfgserver::store", free_mib, "disk has space again, accepting changes"),
+        Room::Short => warn!(
+            target: "cfgserver::store", free_mib, accepted_from_mib = ENOUGH / MIB,
+            "disk almost full, refusing changes by clients"
+        ),
+        Room::Full => warn!(
+            target: "cfgserver::store", free_mib, accepted_from_mib = ENOUGH / MIB,
+            "disk full, taking no log entries: this node still votes and answers lookups"
+        ),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    /// Repeats the check until nothing changes. The disk has `free` bytes besides a ballast of `held` bytes.
+    fn settle(room: Room, free: u64, held: u64) -> (Verdict, u64) {
+        let mut verdict = Verdict { room, ballast: held };
+        let total = free + held;
+        for _ in 0..100 {
+            let next = judge(verdict.room, total - verdict.ballast, verdict.ballast);
+            if next == verdict {
+                return (verdict, total - verdict.ballast);
+            }
+            verdict = next;
+        }
+        panic!("{room:?} with {free} beside {held} never settles");
+    }
+
+    #[test]
+    fn a_disk_with_enough_space_gets_the_whole_ballast() {
+        let (verdict, _) = settle(Room::Enough, 1024 * MIB, 0);
+        assert_eq!((verdict.room, verdict.ballast), (Room::Enough, BALLAST));
+    }
+
+    #[test]
+    fn on_a_full_disk_the_ballast_leaves_space_to_run_and_to_start() {
+        let (verdict, free) = settle(Room::Enough, 0, BALLAST);
+        assert_eq!(verdict.room, Room::Short, "the node still takes log entries");
+        assert!(free >= FULL && verdict.ballast >= FOR_OPENING, "{verdict:?}, {free}");
+    }
+
+    #[test]
+    fn the_part_for_the_next_start_is_never_released() {
+        let (mut room, mut held) = (Room::Enough, BALLAST);
+        for _ in 0..100 {
+            Verdict { room, ballast: held } = judge(room, 0, held);
+        }
+        assert_eq!((room, held), (Room::Full, FOR_OPENING));
+    }
+
+    #[test]
+    fn released_ballast_does_not_count_as_enough_space() {
+        for used_up in 0..=64 {
+            for held in [0, 10 * MIB, FOR_OPENING, BALLAST] {
+                let free = (used_up * MIB / 4).min(SHORT - 1);
+                let (verdict, _) = settle(Room::Enough, free, held);
+                assert_ne!(verdict.room, Room::Enough, "{free} beside {held}");
+            }
+        }
+    }
+
+    #[test]
+    fn after_space_was_freed_writes_are_accepted_and_the_ballast_grows() {
+        for room in [Room::Short, Room::Full] {
+            let (verdict, free) = settle(room, 200 * MIB, FOR_OPENING);
+            assert_eq!((verdict.room, verdict.ballast), (Room::Enough, BALLAST));
+            assert!(free >= ENOUGH);
+        }
+        assert_eq!(settle(Room::Short, ENOUGH - 1, FOR_OPENING).0.room, Room::Short);
+    }
+
+    #[test]
+    fn a_used_up_ballast_grows_before_space_counts_as_enough() {
+        let (verdict, free) = settle(Room::Enough, 40 * MIB, 0);
+        assert_eq!(
+            (verdict.room, verdict.ballast, free),
+            (Room::Enough, 16 * MIB, 24 * MIB)
+        );
+    }
+
+    #[test]
+    fn the_monitor_creates_the_ballast_and_ends_when_dropped() {
+        let dir = tempfile::tempdir().unwrap();
+        let ballast = Ballast::of(dir.path());
+        let watch = RoomWatch::start(ballast.clone()).unwrap();
+        assert!(ballast.held() <= BALLAST);
+        assert_eq!(watch.room() == Room::Enough, ballast.free().unwrap() >= SHORT);
+        drop(watch);
+    }
+}

@@ -1,0 +1,88 @@
+//! The shards on a drained host: how many are left to move, whether the host may be rebooted, and whether it is back.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cfgserver_model::{ClusterNodeId, ClusterPicture, Drain, DrainStage, PictureNode, RedisCluster, RedisClusterName};
+use cfgserver_state::State;
+
+/// The last picture of each Redis Cluster.
+pub type Pictures<'a> = &'a dyn Fn(&RedisClusterName) -> Option<Arc<ClusterPicture>>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HostShards {
+    /// The nodes of Redis Clusters on the host.
+    pub nodes: usize,
+    /// How many of them are down.
+    pub down: usize,
+    /// How many are other processes than before the reboot, and in sync.
+    pub back: usize,
+    /// The primaries that are left to move away, or back.
+    pub left: u64,
+    /// What keeps the host from the next stage of its drain: where, and why.
+    pub waits: Vec<(String, String)>,
+}
+
+impl HostShards {
+    pub fn of(state: &State, pictures: Pictures<'_>, host: IpAddr, drain: &Drain) -> Self {
+        let mut shards = Self::default();
+        for cluster in state.redis_clusters_on(host) {
+            match pictures(&cluster.name) {
+                Some(picture) => shards.add(cluster, &picture, host, drain),
+                None => {
+                    shards.nodes += cluster.nodes_on(host).count();
+                    shards
+                        .waits
+                        .push((cluster.name.to_string(), "it was not seen yet".to_owned()));
+                }
+            }
+        }
+        shards
+    }
+
+    fn add(&mut self, cluster: &RedisCluster, picture: &ClusterPicture, host: IpAddr, drain: &Drain) {
+        let here = || picture.nodes.iter().filter(|(_, node)| node.address.ip == host);
+        let left = match drain.is_in_force() {
+            true => here().filter(|(id, _)| picture.is_primary(id)).count(),
+            false => cluster.taken_from(host).count(),
+        };
+        self.left += left as u64;
+        if left > 0 || cluster.work.moving.is_some() {
+            let why = picture.waits.first().map_or("a primary moves", String::as_str);
+            self.waits.push((cluster.name.to_string(), why.to_owned()));
+        }
+        for (id, node) in here() {
+            let run_id = node.facts().map(|facts| &facts.run_id);
+            let fault = out_of_sync(picture, id, node);
+            let is_new = match &drain.stage {
+                DrainStage::Ready { processes } => {
+                    run_id.is_some() && run_id != processes.get(&node.address).and_then(Option::as_ref)
+                }
+                DrainStage::Moving | DrainStage::Returning => false,
+            };
+            self.nodes += 1;
+            self.down += usize::from(node.down_ms().is_some());
+            self.back += usize::from(is_new && fault.is_none());
+            // One that is off already is no obstacle. The others are on record by their processes, which show the reboot.
+            let is_off = drain.is_in_force() && node.down_ms().is_some();
+            let is_recorded = run_id == cluster.nodes.get(id).and_then(|known| known.run_id.as_ref());
+            let fault = fault.or((!is_recorded).then_some("a new process")).filter(|_| !is_off);
+            self.waits
+                .extend(fault.map(|why| (node.address.to_string(), why.to_owned())));
+        }
+    }
+}
+
+/// Why a node is not as it should be.
+fn out_of_sync(picture: &ClusterPicture, id: &ClusterNodeId, node: &PictureNode) -> Option<&'static str> {
+    let Some(facts) = node.facts() else {
+        return Some("it does not answer");
+    };
+    let (primary_id, primary) = picture.primary(node.shard?)?;
+    let Some(of_primary) = primary.facts() else {
+        return Some("the primary of its shard does not answer");
+    };
+    // An older release cannot copy before its upgrade, for which the host may be drained.
+    let can_copy = facts.release.can_load_data_of(&of_primary.release);
+    (primary_id != id && can_copy && !node.copies(primary)).then_some("it is not in sync")
+}

@@ -1,0 +1,257 @@
+//! The next step in a Redis Cluster: the first of these that applies.
+//!
+//! | seen | next |
+//! |---|---|
+//! | a promotion was ordered | wait for its end |
+//! | something is wanted that is done, or impossible | take it off the record |
+//! | nodes answer at other addresses than the others know | introduce them |
+//! | an operator has given dead primaries up | promote their replicas |
+//! | slots are on their way | go on with them |
+//! | a primary is down, an election is open, nodes disagree | wait |
+//! | a primary is to move | move it |
+//! | a node is to be replaced, or was | replace it, and have it forgotten |
+//! | slots are to move | add nodes, begin the next slots, take nodes away |
+
+use std::fmt;
+
+use cfgserver_model::{
+    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, Facts, Loaded, NodeAnswers, PromotionKind, Role, RunId, Slots,
+};
+
+use super::{ClusterScene, SlotJob, primary, recovery, replace, slots};
+
+/// The successor of a dead source holds writes for so long after each order, unless its slots are marked sooner.
+const HOLD_MS: Age = 3_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Next {
+    /// Nothing is left to do.
+    Rest,
+    /// What the work waits for.
+    Wait(String),
+    /// The same, for something that is under way and ends by itself: a copy, a promotion, the pause after one.
+    Await(String),
+    Step(ClusterStep),
+}
+
+/// A change of the record, and the orders that follow when it is committed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterStep {
+    pub work: Option<Box<ClusterWork>>,
+    pub orders: Vec<ClusterOrder>,
+    /// Instead of both: what finds the change and the orders by further questions.
+    pub job: Option<Box<SlotJob>>,
+}
+
+/// An order to one process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterOrder {
+    pub address: Address,
+    pub process: RunId,
+    pub kind: OrderKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OrderKind {
+    /// `CLUSTER FAILOVER` to a replica of `primary`.
+    Promote {
+        kind: PromotionKind,
+        primary: Address,
+    },
+    /// A spare gets the passwords and users of this primary, and meets it.
+    Join {
+        primary: Address,
+        bus_port: Option<u16>,
+    },
+    /// `CLUSTER MEET` of a node that is known under another address.
+    Meet {
+        other: Address,
+        bus_port: Option<u16>,
+    },
+    /// `CLUSTER REPLICATE` to a spare.
+    Copy(ClusterNodeId),
+    /// `CLUSTER REPLICATE` to a replica that asks a former address of this node for data.
+    CopyAgain(ClusterNodeId),
+    Forget(ClusterNodeId),
+    /// `CLUSTER RESET HARD`, which deletes the data of a replica.
+    Reset,
+    /// `FLUSHALL`, to a former primary that has nothing but keys of an old snapshot.
+    DropOutdatedKeys,
+    /// `SAVE` and `BGREWRITEAOF`, to a node without keys.
+    SaveEmpty,
+    RewriteEmpty,
+    /// `CLUSTER ADDSLOTS` of all slots, to the first node of a new Redis Cluster.
+    Found,
+    /// Begins an atomic migration.
+    Migrate {
+        way: AtomicWay,
+        slots: Slots,
+        to: ClusterNodeId,
+    },
+    CancelMigration(AtomicWay),
+    /// `CLIENT PAUSE` of writes, to a replica.
+    HoldWrites,
+}
+
+impl ClusterOrder {
+    pub(super) fn new(address: Address, answers: &NodeAnswers, kind: OrderKind) -> Self {
+        let process = answers.facts.run_id.clone();
+        Self { address, process, kind }
+    }
+}
+
+impl OrderKind {
+    /// The command, word by word.
+    pub fn words(&self) -> Vec<String> {
+        let meet = |other: &Address, bus_port: &Option<u16>| {
+            let place = ["MEET".to_owned(), other.ip.to_string(), other.port.to_string()];
+            place.into_iter().chain(bus_port.map(|port| port.to_string())).collect()
+        };
+        let texts = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+        let rest: Vec<String> = match self {
+            Self::Promote { kind, .. } => match kind {
+                PromotionKind::Planned => texts(&["FAILOVER"]),
+                PromotionKind::Force => texts(&["FAILOVER", "FORCE"]),
+                PromotionKind::Takeover => texts(&["FAILOVER", "TAKEOVER"]),
+            },
+            Self::Join { primary, bus_port } => meet(primary, bus_port),
+            Self::Meet { other, bus_port } => meet(other, bus_port),
+            Self::Copy(primary) | Self::CopyAgain(primary) => texts(&["REPLICATE", primary.as_str()]),
+            Self::Forget(node) => texts(&["FORGET", node.as_str()]),
+            Self::Reset => texts(&["RESET", "HARD"]),
+            Self::DropOutdatedKeys => return texts(&["FLUSHALL"]),
+            Self::SaveEmpty => return texts(&["SAVE"]),
+            Self::RewriteEmpty => return texts(&["BGREWRITEAOF"]),
+            // Redis 6 has no ranges.
+            Self::Found => [
+                texts(&["ADDSLOTS"]),
+                Vec::from_iter((0..Slots::COUNT).map(|slot| slot.to_string())),
+            ]
+            .concat(),
+            Self::Migrate { way, slots, to } => {
+                let ends = slots.ranges().flat_map(<[u16; 2]>::from).map(|slot| slot.to_string());
+                match way {
+                    AtomicWay::Redis => [texts(&["MIGRATION", "IMPORT"]), ends.collect()].concat(),
+                    AtomicWay::Valkey => [
+                        texts(&["MIGRATESLOTS", "SLOTSRANGE"]),
+                        ends.collect(),
+                        texts(&["NODE", to.as_str()]),
+                    ]
+                    .concat(),
+                }
+            }
+            Self::CancelMigration(AtomicWay::Redis) => texts(&["MIGRATION", "CANCEL", "ALL"]),
+            Self::CancelMigration(AtomicWay::Valkey) => texts(&["CANCELSLOTMIGRATIONS"]),
+            Self::HoldWrites => return texts(&["CLIENT", "PAUSE", &HOLD_MS.to_string(), "WRITE"]),
+        };
+        std::iter::once("CLUSTER".to_owned()).chain(rest).collect()
+    }
+
+    /// Whether the process is still as the order needs it, by the INFO on the connection that carries the order.
+    pub fn fits(&self, facts: &Facts) -> bool {
+        let is_replica = facts.role == Role::Replica;
+        facts.cluster_enabled
+            && match self {
+                Self::Promote { kind, .. } => is_replica && (*kind != PromotionKind::Planned || facts.primary_link_up),
+                Self::Join { .. } | Self::Copy(_) | Self::Found | Self::SaveEmpty => !is_replica && facts.keys == 0,
+                Self::RewriteEmpty => !is_replica && facts.keys == 0 && facts.loaded == Loaded::Unknown,
+                Self::DropOutdatedKeys => {
+                    let is_loaded = matches!(facts.loaded, Loaded::Snapshot(keys) if keys >= facts.keys);
+                    !is_replica && is_loaded && !facts.loading && facts.replicas.is_empty()
+                }
+                Self::CopyAgain(_) | Self::HoldWrites => is_replica,
+                Self::Migrate { .. } | Self::CancelMigration(_) => !is_replica,
+                Self::Reset => is_replica || facts.keys == 0,
+                Self::Meet { .. } | Self::Forget(_) => true,
+            }
+    }
+}
+
+impl fmt::Display for OrderKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN: usize = 9;
+        let words = self.words();
+        let more = if words.len() > SHOWN { " ..." } else { "" };
+        write!(f, "{}{more}", words[..words.len().min(SHOWN)].join(" "))
+    }
+}
+
+impl Next {
+    pub(super) fn record(work: ClusterWork) -> Self {
+        Self::record_and_order(work, Vec::new())
+    }
+
+    pub(super) fn order(orders: Vec<ClusterOrder>) -> Self {
+        Self::Step(ClusterStep {
+            orders,
+            ..ClusterStep::default()
+        })
+    }
+
+    pub(super) fn job(job: SlotJob) -> Self {
+        let job = Some(Box::new(job));
+        Self::Step(ClusterStep {
+            job,
+            ..ClusterStep::default()
+        })
+    }
+
+    pub(super) fn record_and_order(work: ClusterWork, orders: Vec<ClusterOrder>) -> Self {
+        let work = Some(Box::new(work));
+        Self::Step(ClusterStep {
+            work,
+            orders,
+            job: None,
+        })
+    }
+
+    /// The same, unless it is a step and something speaks against all steps.
+    fn unless(self, against: impl FnOnce() -> Option<String>) -> Self {
+        match self {
+            Self::Rest => Self::Rest,
+            wanted => against().map_or(wanted, Self::Wait),
+        }
+    }
+
+    /// This, or else the other one. What waits keeps no step of the other one back.
+    fn or_else(self, other: impl FnOnce() -> Self) -> Self {
+        match self {
+            Self::Step(_) => self,
+            Self::Rest => other(),
+            Self::Wait(_) | Self::Await(_) => Some(other())
+                .filter(|other| matches!(other, Self::Step(_)))
+                .unwrap_or(self),
+        }
+    }
+}
+
+/// `was_ordered`: this leader has sent the order of the promotion that is on record.
+pub fn next_step(scene: &ClusterScene<'_>, was_ordered: bool) -> Next {
+    if let Some(moving) = &scene.cluster.work.moving {
+        return primary::follow_up(scene, moving, was_ordered);
+    }
+    let mut work = scene.work();
+    primary::drop_ended(scene, &mut work);
+    replace::drop_ended(scene, &mut work);
+    recovery::drop_ended(scene, &mut work);
+    slots::drop_ended(scene, &mut work);
+    if work != scene.cluster.work {
+        return Next::record(work);
+    }
+    if let Some(wanted) = &scene.cluster.work.recovery {
+        let next = recovery::mend_addresses(scene).or_else(|| recovery::promote(scene, wanted));
+        return next.unless(|| scene.forbidden());
+    }
+    let planned = || primary::next(scene).or_else(|| replace::next(scene));
+    let next = || match scene
+        .cluster
+        .work
+        .slots
+        .as_ref()
+        .and_then(|slots| Some((slots, slots.batch.as_ref()?)))
+    {
+        Some((slots, batch)) => slots::go_on(scene, slots, batch),
+        None => planned().unless(|| scene.unrest()).or_else(|| slots::next(scene)),
+    };
+    recovery::mend_addresses(scene).or_else(next).unless(|| scene.held())
+}

@@ -1,0 +1,247 @@
+//! Draws the picture of a Redis Cluster. Each node is believed about itself; about a silent one, the others are.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, Age, ClusterNodeId, ClusterPicture, ClusterView, Failing, Instant, KnownNode, KnownNodes, NodeAnswers,
+    NodeLine, PictureNode, Presence, RedisCluster, Shard, ShardNumber, Slots,
+};
+
+use super::{ClusterSightings, NoAnswer};
+
+/// Redis's default, for nodes that do not show their settings.
+const NODE_TIMEOUT_MS: Age = 15_000;
+
+/// Where each node answers. One may answer at several addresses.
+type Found<'a> = BTreeMap<&'a ClusterNodeId, Vec<(Address, &'a Arc<NodeAnswers>)>>;
+
+/// The picture at `now`. Notes in the sightings since when nodes are missing.
+pub fn draw(cluster: &RedisCluster, sightings: &mut ClusterSightings, now: Instant) -> ClusterPicture {
+    let seen = sightings.clone();
+    let mut found = Found::new();
+    for (address, answers) in seen.answering() {
+        found.entry(&answers.view.id).or_default().push((address, answers));
+    }
+    let members = members(cluster, &found);
+    let views: Vec<&ClusterView> = members.iter().filter_map(|id| view_of(&found, id)).collect();
+    let missing = sightings.note_missing(&members, |id| !found.contains_key(id), now);
+    let mut picture = ClusterPicture {
+        at: now,
+        ..ClusterPicture::default()
+    };
+    let mut lines = BTreeMap::new();
+    for id in &members {
+        let others: Vec<&NodeLine> = views.iter().filter_map(|view| view.others.get(id)).collect();
+        let Some(address) = address_of(cluster, &found, id, &others) else {
+            continue;
+        };
+        let last = seen.last(id);
+        let newest = others.iter().copied().max_by_key(|line| line.epoch);
+        let line = view_of(&found, id).map(|view| &view.own).or(newest);
+        let line = line.or(last.map(|(answers, _)| &answers.view.own));
+        let node = PictureNode {
+            address,
+            presence: presence(seen.at(address), missing.get(id).copied(), &others),
+            shard: None,
+            slots: line.map(|line| line.slots.clone()).unwrap_or_default(),
+            last: last.map(|(answers, _)| answers.clone()),
+            role_ms: last.map_or(0, |(_, role_ms)| role_ms),
+            is_suspected: others.iter().any(|line| line.failing != Failing::No),
+        };
+        picture.nodes.insert(id.clone(), node);
+        lines.extend(line.map(|line| (id, line)));
+    }
+    add_slots(&mut picture, &views);
+    add_shards(&mut picture, cluster, &lines);
+    let timeouts = picture.nodes.values();
+    let timeouts = timeouts.filter_map(|node| node.last.as_ref()?.settings.node_timeout_ms);
+    picture.node_timeout_ms = timeouts.max().unwrap_or(NODE_TIMEOUT_MS);
+    for address in cluster.outsiders() {
+        let result = seen.at(address).cloned();
+        let result = result.map(|result| result.map_err(|fault| fault.why().clone()));
+        picture.outside.extend(result.map(|result| (address, result)));
+    }
+    let batch = cluster.work.slots.as_ref().and_then(|slots| slots.batch.as_ref());
+    sightings.add_ages(
+        &mut picture,
+        &batch.map(|batch| batch.slots.clone()).unwrap_or_default(),
+    );
+    picture
+}
+
+fn view_of<'a>(found: &Found<'a>, id: &ClusterNodeId) -> Option<&'a ClusterView> {
+    Some(&found.get(id)?.first()?.1.view)
+}
+
+/// The nodes that belong to the Redis Cluster: those that its known nodes list.
+///
+/// A node that was reset, or has joined another Redis Cluster, must not speak for this one. So a view counts only if it has slots and
+/// at least half of the known nodes.
+fn members(cluster: &RedisCluster, found: &Found<'_>) -> BTreeSet<ClusterNodeId> {
+    let known: Vec<&ClusterView> = cluster.nodes.keys().filter_map(|id| view_of(found, id)).collect();
+    let speaks = |view: &&ClusterView| {
+        let listed = cluster.nodes.keys().filter(|id| view.line(id).is_some());
+        view.knows_slots() && 2 * listed.count() >= cluster.nodes.len()
+    };
+    let speakers: Vec<&ClusterView> = known.into_iter().filter(speaks).collect();
+    let listed = speakers.iter().flat_map(|view| view.others.keys());
+    let mut members: BTreeSet<&ClusterNodeId> = listed.collect();
+    // One that all others have forgotten still lists them.
+    let speakers_ids = speakers.iter().map(|view| &view.id);
+    if !speakers_ids.clone().any(|id| members.contains(id)) {
+        members.extend(speakers_ids);
+    }
+    if speakers.is_empty() {
+        members.extend(cluster.nodes.keys());
+    }
+    let members = members.into_iter().filter(|id| !cluster.work.is_retired(id));
+    members.take(RedisCluster::NODES_MAX).cloned().collect()
+}
+
+/// Where a node answers, best at the address that the others know. Of a silent one: where they look for it.
+fn address_of(cluster: &RedisCluster, found: &Found<'_>, id: &ClusterNodeId, others: &[&NodeLine]) -> Option<Address> {
+    let recorded = cluster.nodes.get(id).map(|node| node.address);
+    let reached = others.iter().filter(|line| line.failing == Failing::No);
+    let told = reached.filter_map(|line| line.address).chain(recorded);
+    let mut told = told.chain(others.iter().filter_map(|line| line.address));
+    match found.get(id) {
+        Some(places) => told
+            .find(|told| places.iter().any(|(address, _)| address == told))
+            .or(places.first().map(|(address, _)| *address)),
+        None => told.next(),
+    }
+}
+
+fn presence(
+    at_address: Option<&Result<Arc<NodeAnswers>, NoAnswer>>,
+    missing_ms: Option<Age>,
+    others: &[&NodeLine],
+) -> Presence {
+    let Some(ms) = missing_ms else { return Presence::Up };
+    if let Some(Err(NoAnswer::Unreadable(why))) = at_address {
+        return Presence::Unknown(why.clone());
+    }
+    // Without a majority of primaries, a node is suspected for ever, and never counts as failed.
+    let suspecting = others.iter().filter(|line| line.failing != Failing::No).count();
+    let has_failed = others.iter().any(|line| line.failing == Failing::Failed) || 2 * suspecting > others.len();
+    match has_failed && at_address.is_some() {
+        true => Presence::Down(ms),
+        false => Presence::Silent(ms),
+    }
+}
+
+fn add_slots(picture: &mut ClusterPicture, views: &[&ClusterView]) {
+    let claims = || views.iter().map(|view| &view.own.slots);
+    let claimed = Slots::union(claims());
+    for node in picture.nodes.values_mut().filter(|node| !node.is_up()) {
+        node.slots = node.slots.without(&claimed);
+    }
+    picture.disputed = Slots::shared(claims());
+    // Replicas of Valkey repeat the marks of their primaries, later.
+    let primaries = views.iter().filter(|view| view.own.primary.is_none());
+    picture.open = Slots::of(primaries.flat_map(|view| view.marks.keys().copied()));
+    if !views.is_empty() {
+        picture.uncovered = Slots::union(picture.nodes.values().map(|node| &node.slots)).others();
+    }
+    let agrees = |view: &ClusterView, other: &ClusterView| {
+        let line = view.line(&other.id);
+        line.is_some_and(|line| line.slots == other.own.slots)
+    };
+    let disagreeing = views
+        .iter()
+        .filter(|view| !views.iter().all(|other| agrees(view, other)));
+    picture.disagreeing = disagreeing.map(|view| view.id.clone()).collect();
+}
+
+/// Numbers the shards, and gives each its nodes.
+fn add_shards(picture: &mut ClusterPicture, cluster: &RedisCluster, lines: &BTreeMap<&ClusterNodeId, &NodeLine>) {
+    let recorded = |id: &ClusterNodeId| cluster.nodes.get(id)?.shard;
+    let primary_of = |id: &ClusterNodeId| lines.get(id)?.primary.as_ref();
+    let mut numbers = number_primaries(picture, cluster, lines);
+    for (id, number) in &numbers {
+        let shard = Shard {
+            primary: id.clone(),
+            replicas: Vec::new(),
+        };
+        picture.shards.insert(*number, shard);
+    }
+    for (id, node) in &picture.nodes {
+        if numbers.contains_key(id) {
+            continue;
+        }
+        let of_primary = primary_of(id).and_then(|primary| numbers.get(primary).copied());
+        // A former primary that is down or just back, and a replica that still follows it, are where they were.
+        let stays = !node.is_up() || !node.slots.is_empty() || primary_of(id).is_some();
+        let number = of_primary.or_else(|| recorded(id).filter(|_| stays));
+        if let Some((number, shard)) = number.and_then(|number| Some((number, picture.shards.get_mut(&number)?))) {
+            shard.replicas.push(id.clone());
+            numbers.insert(id.clone(), number);
+        }
+    }
+    for (id, node) in &mut picture.nodes {
+        node.shard = numbers.get(id).copied();
+    }
+}
+
+/// Each primary keeps the number of its shard. New shards are numbered in the order of their slots.
+fn number_primaries(
+    picture: &ClusterPicture,
+    cluster: &RedisCluster,
+    lines: &BTreeMap<&ClusterNodeId, &NodeLine>,
+) -> BTreeMap<ClusterNodeId, ShardNumber> {
+    let recorded = |id: &ClusterNodeId| cluster.nodes.get(id)?.shard;
+    let leads = |(id, node): &(&ClusterNodeId, &PictureNode)| match lines.contains_key(id) {
+        true => !node.slots.is_empty(),
+        false => cluster.nodes.get(*id).is_some_and(|known| known.is_primary),
+    };
+    let mut primaries: Vec<_> = picture.nodes.iter().filter(leads).collect();
+    primaries.sort_by_key(|(id, _)| Reverse(lines.get(id).map(|line| line.epoch)));
+    let mut owners: BTreeMap<ShardNumber, (&ClusterNodeId, &PictureNode)> = BTreeMap::new();
+    let mut new = Vec::new();
+    for (id, node) in primaries {
+        let replicas = lines.iter().filter(|(_, line)| line.primary.as_ref() == Some(id));
+        let number = recorded(id).or_else(|| replicas.filter_map(|(replica, _)| recorded(replica)).min());
+        match number.map(|number| (number, owners.get(&number))) {
+            Some((number, None)) => _ = owners.insert(number, (id, node)),
+            // A former primary that is back, and has not heard of its successor yet.
+            Some((_, Some((_, owner)))) if !Slots::shared([&owner.slots, &node.slots]).is_empty() => {}
+            _ => new.push((id, node)),
+        }
+    }
+    new.sort_by_key(|(_, node)| node.slots.first());
+    let used = cluster.nodes.values().filter_map(|node| node.shard).max();
+    owners.extend((used.unwrap_or(0).saturating_add(1)..=ShardNumber::MAX).zip(new));
+    owners
+        .into_iter()
+        .map(|(number, (id, _))| (id.clone(), number))
+        .collect()
+}
+
+/// The nodes as the record is to have them.
+pub fn known_nodes(cluster: &RedisCluster, picture: &ClusterPicture) -> KnownNodes {
+    let known = |(id, node): (&ClusterNodeId, &PictureNode)| {
+        let recorded = cluster.nodes.get(id);
+        let run_id = node.facts().map(|facts| &facts.run_id);
+        let known = KnownNode {
+            address: node.address,
+            shard: node.shard,
+            is_primary: picture.is_primary(id),
+            run_id: run_id.or_else(|| recorded?.run_id.as_ref()).cloned(),
+        };
+        // Nodes are asked one after the other: during a failover a shard can seem to have no owner for a moment.
+        let keeps_role = |recorded: &&KnownNode| node.shard.is_none() && recorded.shard.is_some();
+        match recorded.filter(keeps_role).filter(|_| !picture.uncovered.is_empty()) {
+            Some(recorded) => (
+                id.clone(),
+                KnownNode {
+                    address: node.address,
+                    ..recorded.clone()
+                },
+            ),
+            None => (id.clone(), known),
+        }
+    };
+    picture.nodes.iter().map(known).collect()
+}

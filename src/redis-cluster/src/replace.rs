@@ -1,0 +1,210 @@
+//! A spare takes the place of a node.
+//!
+//! ```text
+//! the spare is alone -> it meets the primary -> it copies it -> the old node is reset if it runs -> all nodes forget it
+//! ```
+//!
+//! A primary that is down is never replaced: Redis elects one of its replicas, and without one no other node has its data.
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, Age, ClusterNodeId, ClusterWork, NodeAnswers, PictureNode, ReplaceAfter, Replacement, Role, ShardNumber,
+};
+
+use super::{ClusterOrder, ClusterScene, Next, OrderKind, choose_spare, spare_fault};
+
+/// How many replaced nodes are remembered.
+const RETIRED_MAX: usize = 32;
+
+impl ClusterScene<'_> {
+    /// In how long a node that is down is replaced; `None` if it is not.
+    pub fn replaced_in_ms(&self, id: &ClusterNodeId) -> Option<Age> {
+        let ReplaceAfter::Ms(after_ms) = self.cluster.config.replace_after else {
+            return None;
+        };
+        let node = self.picture.nodes.get(id)?;
+        let is_expected_back = self.is_drained(node.address);
+        let is_replica = node.shard.is_some() && !self.picture.is_primary(id);
+        let has_spares = self.cluster.spares().next().is_some();
+        let down_ms = node
+            .down_ms()
+            .filter(|_| is_replica && has_spares && !is_expected_back)?;
+        Some(after_ms.saturating_sub(down_ms))
+    }
+
+    /// The record of a replacement that begins now.
+    pub(super) fn replacement(&self, old: &ClusterNodeId, spare: Address, is_asked: bool) -> Option<Replacement> {
+        let (node, answers) = (self.picture.nodes.get(old)?, self.outside(spare)?);
+        Some(Replacement {
+            shard: node.shard?,
+            old: old.clone(),
+            old_address: node.address,
+            spare: answers.view.id.clone(),
+            spare_address: spare,
+            is_asked,
+        })
+    }
+}
+
+pub(super) fn next(scene: &ClusterScene<'_>) -> Next {
+    let next = match (clear_retired(scene), &scene.cluster.work.replacing) {
+        (Some(orders), _) => orders,
+        (None, Some(replacing)) => go_on(scene, replacing),
+        (None, None) => begin(scene),
+    };
+    match next {
+        Next::Step(_) => scene.incomplete().map_or(next, Next::Wait),
+        next => next,
+    }
+}
+
+/// Begins to replace the replica that has been down for too long. Shards with the fewest copies go first.
+fn begin(scene: &ClusterScene<'_>) -> Next {
+    let picture = scene.picture;
+    let due = picture
+        .nodes
+        .iter()
+        .filter(|(id, _)| scene.replaced_in_ms(id) == Some(0));
+    let mut due: Vec<(&ClusterNodeId, ShardNumber)> = due.filter_map(|(id, node)| Some((id, node.shard?))).collect();
+    due.sort_by_key(|(_, shard)| picture.copies(*shard).count());
+    let mut waits = None;
+    for (old, shard) in due {
+        match choose_spare(scene, shard, old) {
+            Ok(spare) => {
+                let mut work = scene.work();
+                work.replacing = scene.replacement(old, spare, false);
+                return Next::record(work);
+            }
+            Err(why) => _ = waits.get_or_insert(format!("shard {shard}: {why}")),
+        }
+    }
+    waits.map_or(Next::Rest, Next::Wait)
+}
+
+fn go_on(scene: &ClusterScene<'_>, replacing: &Replacement) -> Next {
+    let (picture, shard) = (scene.picture, replacing.shard);
+    let joined = picture.nodes.get(&replacing.spare);
+    let address = joined.map_or(replacing.spare_address, |node| node.address);
+    let wait = |why: String| Next::Wait(format!("shard {shard}: {why}"));
+    let Some((primary_id, primary)) = picture.primary(shard).filter(|(id, _)| **id != replacing.old) else {
+        return wait(format!("{} is still the primary", replacing.old_address));
+    };
+    let Some((spare, of_primary)) = scene
+        .newcomer(&replacing.spare, replacing.spare_address)
+        .zip(primary.answers())
+    else {
+        return wait(format!("the spare {address} does not answer"));
+    };
+    let order = |kind| Next::order(vec![ClusterOrder::new(address, spare, kind)]);
+    if spare.view.others.is_empty() && !spare.view.has_handshake {
+        let (primary, bus_port) = (primary.address, of_primary.view.own.bus_port);
+        return order(OrderKind::Join { primary, bus_port });
+    }
+    if spare.facts.role == Role::Primary {
+        let knows_primary = spare.view.line(primary_id).is_some();
+        return match knows_primary && of_primary.view.line(&replacing.spare).is_some() {
+            true => order(OrderKind::Copy(primary_id.clone())),
+            false => wait(format!("the spare {address} meets the other nodes")),
+        };
+    }
+    let is_in_sync = picture.copies(shard).any(|(id, _)| *id == replacing.spare);
+    if !is_in_sync && !defects::is_on(Mutation::ForgetsBeforeTheCopy) {
+        return match spare.facts.sync_in_progress || spare.facts.loading {
+            true => Next::Await(format!("shard {shard}: the spare {address} copies the data")),
+            false => wait(format!("the spare {address} waits for its copy")),
+        };
+    }
+    let mut work = scene.work();
+    work.replacing = None;
+    work.freed.remove(&address);
+    let old = picture.nodes.get(&replacing.old);
+    retire(
+        &mut work,
+        &replacing.old,
+        old.map_or(replacing.old_address, |node| node.address),
+    );
+    Next::record(work)
+}
+
+pub(super) fn retire(work: &mut ClusterWork, id: &ClusterNodeId, address: Address) {
+    work.retired.push((id.clone(), address));
+    let excess = work.retired.len().saturating_sub(RETIRED_MAX);
+    work.retired.drain(..excess);
+}
+
+/// Resets a replaced node that runs, and has the nodes that still list one forget it. A node that was forgotten while it ran would be
+/// back within a minute.
+fn clear_retired(scene: &ClusterScene<'_>) -> Option<Next> {
+    let picture = scene.picture;
+    scene.cluster.work.retired.iter().find_map(|(id, address)| {
+        if let Some(answers) = scene.outside(*address).filter(|answers| answers.view.id == *id) {
+            return may_reset(scene, answers).then(|| {
+                let mut work = scene.work();
+                work.freed.insert(*address);
+                Next::record_and_order(work, vec![ClusterOrder::new(*address, answers, OrderKind::Reset)])
+            });
+        }
+        // A node refuses to forget the primary that it copies.
+        let lists_it = |(_, answers): &(&PictureNode, &NodeAnswers)| {
+            answers.view.others.contains_key(id) && answers.view.own.primary.as_ref() != Some(id)
+        };
+        let forget = |(node, answers): (&PictureNode, _)| {
+            ClusterOrder::new(node.address, answers, OrderKind::Forget(id.clone()))
+        };
+        let orders: Vec<ClusterOrder> = picture.answering().filter(lists_it).map(forget).collect();
+        (!orders.is_empty()).then(|| Next::order(orders))
+    })
+}
+
+/// Whether a replaced node has nothing that is needed: it is a replica whose primary has another copy in sync, or a node without
+/// keys and slots. One that leaves by plan needs no other copy if its shard is to have none.
+fn may_reset(scene: &ClusterScene<'_>, retired: &NodeAnswers) -> bool {
+    let picture = scene.picture;
+    let primary = retired.view.own.primary.as_ref();
+    let shard = primary.and_then(|primary| picture.nodes.get(primary)?.shard);
+    let mut planned = scene.cluster.work.slots.iter();
+    let leaves = planned.any(|slots| slots.plan.leaving.contains_key(&retired.view.id));
+    let is_kept = |shard| picture.copies(shard).next().is_some() || leaves && picture.replicas(shard).next().is_none();
+    let is_empty = retired.facts.keys == 0 && !retired.facts.loading && retired.view.own.slots.is_empty();
+    match (retired.facts.role, shard) {
+        (Role::Replica, Some(shard)) => is_kept(shard),
+        (Role::Replica, None) | (Role::Primary, _) => is_empty,
+    }
+}
+
+/// Ends a replacement that cannot go on, or is not needed any more.
+pub(super) fn drop_ended(scene: &ClusterScene<'_>, work: &mut ClusterWork) {
+    let picture = scene.picture;
+    work.freed
+        .retain(|address| picture.node_at(*address).is_none_or(|(_, node)| node.shard.is_none()));
+    // Redis can elect a replaced node before it is forgotten. It has the data of its shard then, and stays.
+    let is_elected = |id: &ClusterNodeId| {
+        let lines = picture.answering().filter_map(|(_, answers)| answers.view.line(id));
+        2 * lines.filter(|line| !line.slots.is_empty()).count() > picture.answering().count()
+    };
+    work.retired.retain(|(id, _)| !is_elected(id));
+    let Some(replacing) = work.replacing.clone() else {
+        return;
+    };
+    let (old, joined) = (picture.nodes.get(&replacing.old), picture.nodes.get(&replacing.spare));
+    let spare = scene.newcomer(&replacing.spare, replacing.spare_address);
+    let has_met = scene.has_met(&replacing.spare, replacing.spare_address);
+    let is_back = !replacing.is_asked && old.is_some_and(PictureNode::is_up);
+    let is_needless = is_back && (!has_met || picture.is_primary(&replacing.old));
+    let was_asked = picture.outside.contains_key(&replacing.spare_address);
+    let is_unfit = !has_met
+        && was_asked
+        && (spare.is_none() || spare_fault(scene, replacing.spare_address, Some(replacing.shard)).is_some());
+    let has_died = joined.is_some_and(|node| node.down_ms().is_some()) && !picture.is_primary(&replacing.spare);
+    let has_no_shard = picture.uncovered.is_empty() && !picture.shards.contains_key(&replacing.shard);
+    if has_died {
+        retire(work, &replacing.spare, replacing.spare_address);
+    }
+    if picture.is_primary(&replacing.spare) {
+        // Redis has elected it meanwhile. The old node stays until the shard has another copy.
+        work.replacing = None;
+    }
+    if is_needless || is_unfit || has_died || has_no_shard {
+        work.replacing = None;
+    }
+}

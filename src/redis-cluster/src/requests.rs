@@ -1,0 +1,365 @@
+//! What operators ask of a Redis Cluster: everything that speaks against it, what it costs, and the work that it becomes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::text::{are, count, data_size, span};
+use cfgserver_model::{
+    Address, Age, ClusterNodeId, ClusterWork, Measure, NodeId, PictureNode, Presence, Recovery, RedisClusterName,
+    ShardNumber, ShardWish,
+};
+use cfgserver_state::Zones;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ClusterScene, Next, Purpose, SlotFindings, Witnesses, choose_spare, primary, recovery, slots, spare_fault,
+    strayed_replicas, successors,
+};
+
+/// A promotion that could not begin within this time is no longer wanted.
+const WISH_MS: Age = 10 * 60_000;
+/// For so long an operator's word that primaries are dead counts.
+const RECOVERY_MS: Age = 2 * 60_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ClusterRequest {
+    pub name: RedisClusterName,
+    pub action: ClusterAction,
+    pub reason: String,
+    /// Only look.
+    pub check: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterAction {
+    /// This replica becomes the primary of its shard.
+    Promote(Address),
+    /// A spare takes the place of a node.
+    Replace { old: Address, by: Option<Address> },
+    /// Replicas replace the dead primaries, and nodes with new addresses, which are `at`, find each other.
+    Takeover { at: BTreeSet<Address> },
+    /// Open and disputed slots are closed. Of keys that two nodes have, the copies on `keep` stay.
+    Close { keep: Option<Address> },
+    /// Slots move until the shards are even.
+    Reshard(Measure),
+}
+
+/// The primaries that a node of cfgserver misses, and for how long: it sends that to the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingReport {
+    pub node: NodeId,
+    pub missing: BTreeMap<ClusterNodeId, Age>,
+}
+
+/// The reply to `CFG REDIS-CLUSTER`. Programs read the fields: they keep their names and meanings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", default)]
+pub struct ClusterPlan {
+    pub name: String,
+    /// All reasons why it cannot be done.
+    pub refused: Vec<String>,
+    /// What happens, and what it costs.
+    pub lines: Vec<String>,
+    /// Whether there is anything to do.
+    pub changes: bool,
+}
+
+/// The plan, and the work that carries it out. `me` is the leader.
+pub fn check_request(
+    scene: &ClusterScene<'_>,
+    action: &ClusterAction,
+    (me, witnesses): (NodeId, &Witnesses),
+    found: &SlotFindings,
+) -> (ClusterPlan, ClusterWork) {
+    let mut check = Check {
+        scene,
+        plan: ClusterPlan::default(),
+        work: scene.work(),
+    };
+    match action {
+        ClusterAction::Promote(address) => check.promote(*address),
+        ClusterAction::Replace { old, by } => check.replace(*old, *by),
+        ClusterAction::Takeover { at } => check.take_over(at, me, witnesses),
+        ClusterAction::Close { keep } => slots::close(&mut check, *keep, found),
+        ClusterAction::Reshard(by) => slots::reshard(&mut check, *by, found),
+    }
+    let Check { mut plan, work, .. } = check;
+    plan.name = scene.cluster.name.to_string();
+    plan.changes = plan.refused.is_empty() && work != scene.cluster.work;
+    (plan, work)
+}
+
+pub(super) struct Check<'a> {
+    pub(super) scene: &'a ClusterScene<'a>,
+    plan: ClusterPlan,
+    pub(super) work: ClusterWork,
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn refuse(&mut self, why: impl IntoIterator<Item = String>) {
+        self.plan.refused.extend(why);
+    }
+
+    pub(super) fn say(&mut self, line: String) {
+        self.plan.lines.push(line);
+    }
+
+    fn node_at(&mut self, address: Address) -> Option<(&'a ClusterNodeId, &'a PictureNode, ShardNumber)> {
+        let found = self.scene.picture.node_at(address);
+        let found = found.and_then(|(id, node)| Some((id, node, node.shard?)));
+        let name = &self.scene.cluster.name;
+        self.refuse(found.is_none().then(|| format!("{address} is in no shard of {name}")));
+        found
+    }
+
+    /// What speaks against any planned work now.
+    pub(super) fn refuse_if_busy(&mut self) {
+        let (scene, work) = (self.scene, &self.scene.cluster.work);
+        let is_busy = work.is_open() || work.moving.is_some();
+        let name = &scene.cluster.name;
+        let busy = is_busy
+            .then(|| format!("other work is under way in {name}: it may go when cfgserver changes --watch ends"));
+        self.refuse([scene.held(), busy, scene.unrest()].into_iter().flatten());
+    }
+
+    fn promote(&mut self, address: Address) {
+        let scene = self.scene;
+        let Some((id, node, shard)) = self.node_at(address) else {
+            return;
+        };
+        if scene.picture.is_primary(id) {
+            return self.say(format!("{address} is the primary of shard {shard} already"));
+        }
+        self.refuse_if_busy();
+        let against = primary::unfit(scene, shard, id, Purpose::Stay);
+        self.refuse(against.map(|why| format!("{address} {why}: it may go when that is over")));
+        let from = scene
+            .picture
+            .primary(shard)
+            .map_or(address, |(_, primary)| primary.address);
+        self.say(format!(
+            "shard {shard}: the primary moves from {from} to {address}; clients wait up to 0.1 s, and no write is lost"
+        ));
+        match primary::not_now(scene, shard, node) {
+            Some(Next::Await(why)) => self.say(why),
+            Some(Next::Wait(why)) => self.refuse([why]),
+            _ => {}
+        }
+        let wish = ShardWish {
+            to: id.clone(),
+            until: scene.log_time_in(WISH_MS.max(primary::too_soon_ms(scene, shard, node) * 2)),
+            spreads: false,
+        };
+        self.work.wishes.insert(shard, wish);
+        // The operator's choice stays when a drained host is back.
+        self.work.taken.remove(&shard);
+    }
+
+    fn replace(&mut self, old: Address, by: Option<Address>) {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        let Some((id, _, shard)) = self.node_at(old) else {
+            return;
+        };
+        self.refuse_if_busy();
+        self.refuse(scene.incomplete());
+        if picture.is_primary(id) {
+            let replicas = successors(scene, shard, Purpose::Leave);
+            match replicas.first() {
+                Some((_, next, None)) => {
+                    self.say(format!("shard {shard}: the primary moves to {} first", next.address))
+                }
+                _ => self.refuse([format!(
+                    "{old} is a primary, and cannot move: {}",
+                    primary::reasons(&replicas)
+                )]),
+            }
+        }
+        let spare = match by {
+            Some(by) if scene.is_drained(by) => Err(format!("{by} stands on a drained host")),
+            Some(by) => spare_fault(scene, by, Some(shard)).map_or(Ok(by), |why| Err(format!("{by} {why}"))),
+            None => choose_spare(scene, shard, id),
+        };
+        let spare = match spare {
+            Ok(spare) => spare,
+            Err(why) => return self.refuse([why]),
+        };
+        let zone = match Zones::of(scene.state).of_ip(spare.ip) {
+            "" => String::new(),
+            zone => format!("zone {zone}, "),
+        };
+        let last = picture.primary(shard).and_then(|(_, primary)| primary.last.as_ref());
+        let size = last.map_or("the data".to_owned(), |last| data_size(last.facts.memory.used));
+        let others = count(picture.nodes.len() as u64, "node");
+        let runs = picture.nodes.get(id).is_some_and(PictureNode::is_up);
+        let reset = if runs {
+            ", which is emptied and becomes a spare"
+        } else {
+            ""
+        };
+        self.say(format!(
+            "shard {shard}: {spare} ({zone}empty) copies {size}; then {others} forget {old}{reset}"
+        ));
+        self.work.replacing = scene.replacement(id, spare, true);
+    }
+
+    fn take_over(&mut self, at: &BTreeSet<Address>, me: NodeId, witnesses: &Witnesses) {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        self.refuse(scene.forbidden());
+        for address in at {
+            let why = match picture.outside.get(address) {
+                Some(Ok(answers)) if picture.nodes.contains_key(&answers.view.id) => continue,
+                Some(Err(why)) => why.to_string(),
+                _ => format!("is no node of {}", scene.cluster.name),
+            };
+            self.refuse([format!("{address} {why}")]);
+        }
+        let lost = recovery::lost_nodes(picture);
+        let strayed = strayed_replicas(picture).count() as u64;
+        if !lost.is_empty() {
+            self.say(format!(
+                "{} with new addresses are introduced to each other",
+                count(lost.len() as u64, "node")
+            ));
+        } else if strayed > 0 {
+            self.say(format!(
+                "{} get the present addresses of their primaries",
+                count(strayed, "replica")
+            ));
+        }
+        let mut dead = BTreeSet::new();
+        // Nodes that have lost each other take each other for dead: first they meet, then it shows who is missing.
+        if lost.is_empty() && (strayed == 0 || !picture.has_majority()) {
+            dead = self.dead_primaries(me, witnesses);
+        }
+        self.work.recovery = Some(Recovery {
+            dead,
+            at: at.clone(),
+            until: scene.log_time_in(RECOVERY_MS.max(10 * scene.election_ms())),
+            promoted_at: None,
+        });
+    }
+
+    /// The primaries that are given up, with what that loses.
+    fn dead_primaries(&mut self, me: NodeId, witnesses: &Witnesses) -> BTreeSet<ClusterNodeId> {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        let (name, all) = (&scene.cluster.name, picture.shards.len());
+        let missing: Vec<_> = picture
+            .primaries()
+            .filter(|(.., node)| node.missing_ms().is_some())
+            .collect();
+        let answering = all - missing.len();
+        if picture.answering().next().is_none() {
+            let how = "start its nodes. If they have new addresses: --at HOST:PORT,...";
+            self.refuse([format!("no node of {name} answers: {how}")]);
+            return BTreeSet::new();
+        }
+        if answering > all / 2 {
+            self.refuse([format!("{answering} of {all} primaries answer: Redis elects by itself")]);
+            return BTreeSet::new();
+        }
+        self.say(format!(
+            "{} of {all} primaries are dead: {name} cannot elect others",
+            missing.len()
+        ));
+        let mut dead = BTreeSet::new();
+        for (shard, id, node) in missing {
+            if self.describe_dead(shard, node) {
+                dead.insert(id.clone());
+            }
+        }
+        if answering + dead.len() <= all / 2 {
+            self.refuse([
+                "too few of the dead primaries have a replica to bring a majority back: start them".to_owned(),
+            ]);
+        }
+        self.ask_witnesses(&dead, me, witnesses);
+        let needed = (all / 2 + 1 - answering) as u64;
+        self.say(format!(
+            "{} promoted without a vote; then the other shards elect",
+            are(needed, "replica")
+        ));
+        self.say("Starting the dead nodes is better: writes that only they have are lost after a takeover.".to_owned());
+        dead
+    }
+
+    /// Returns whether a replica can take the place of a dead primary.
+    fn describe_dead(&mut self, shard: ShardNumber, primary: &PictureNode) -> bool {
+        let picture = self.scene.picture;
+        let (address, silent) = (primary.address, span(primary.missing_ms().unwrap_or(0)));
+        let best = recovery::best_replica(picture, shard).map(|(id, _)| id);
+        if matches!(primary.presence, Presence::Silent(_)) {
+            self.refuse([format!(
+                "other nodes of the Redis Cluster have not given {address} up: it may live"
+            )]);
+        }
+        let no_replica = best.is_none().then(|| {
+            format!(
+                ": no replica has its data, {} stay unserved",
+                count(primary.slots.count(), "slot")
+            )
+        });
+        self.say(format!(
+            "shard {shard}: {address} is silent for {silent}{}",
+            no_replica.unwrap_or_default()
+        ));
+        for (id, replica) in picture.replicas(shard) {
+            let lag = match (replica.facts(), &primary.last) {
+                (None, _) => "does not answer".to_owned(),
+                (Some(_), None) => "may lack any number of writes: this node never saw the primary".to_owned(),
+                (Some(facts), Some(last)) => {
+                    let behind = data_size(last.facts.primary_offset.saturating_sub(facts.replica_offset));
+                    format!(
+                        "is {behind} behind the primary as it was last seen, {} ago",
+                        span(picture.at.since(last.at))
+                    )
+                }
+            };
+            let chosen = if Some(id) == best { ": it takes over" } else { "" };
+            self.say(format!("  {} {lag}{chosen}", replica.address));
+        }
+        best.is_some()
+    }
+
+    /// A primary that only some nodes of cfgserver miss may live, and take writes beside its successor.
+    fn ask_witnesses(&mut self, dead: &BTreeSet<ClusterNodeId>, me: NodeId, witnesses: &Witnesses) {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        let own = picture
+            .nodes
+            .iter()
+            .filter_map(|(id, node)| Some((id.clone(), node.missing_ms()?)));
+        let own: BTreeMap<ClusterNodeId, Age> = own.collect();
+        let needed_ms = 2 * picture.node_timeout_ms;
+        let (mut voters, mut reports, mut shortest_ms) = (0, 0, Age::MAX);
+        for node in scene.state.electorate() {
+            voters += 1;
+            let Some(missing) = Some(&own).filter(|_| node == me).or(witnesses.of(node, picture.at)) else {
+                self.say(format!("node {node} of cfgserver has not said what it sees"));
+                continue;
+            };
+            reports += 1;
+            let reached = dead.iter().filter(|id| !missing.contains_key(id));
+            let reached: Vec<String> = reached
+                .filter_map(|id| Some(picture.nodes.get(id)?.address.to_string()))
+                .collect();
+            if !reached.is_empty() {
+                self.refuse([format!("node {node} of cfgserver reaches {}", reached.join(", "))]);
+            } else if let Some(ms) = dead.iter().filter_map(|id| missing.get(id)).min() {
+                self.say(format!(
+                    "node {node} of cfgserver has reached none of them for {}",
+                    span(*ms)
+                ));
+                shortest_ms = shortest_ms.min(*ms);
+            }
+        }
+        if reports <= voters / 2 {
+            self.refuse(["too few nodes of cfgserver have said what they see: try again".to_owned()]);
+        }
+        if shortest_ms < needed_ms {
+            let left = span((needed_ms - shortest_ms).max(1_000));
+            self.refuse([format!(
+                "primaries count as dead after twice the cluster-node-timeout: try again in {left}"
+            )]);
+        }
+    }
+}

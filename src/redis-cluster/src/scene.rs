@@ -1,0 +1,144 @@
+//! Everything that a decision about one Redis Cluster goes by.
+
+use cfgserver_model::{
+    Address, Age, ClusterNodeId, ClusterPicture, ClusterWork, NodeAnswers, PictureNode, PlannedWork, RedisCluster,
+    SlotWork, Times, Timestamp,
+};
+use cfgserver_state::State;
+
+#[derive(Clone, Copy)]
+pub struct ClusterScene<'a> {
+    pub state: &'a State,
+    pub cluster: &'a RedisCluster,
+    pub picture: &'a ClusterPicture,
+    /// The log's time is not behind the state.
+    pub times: Times,
+}
+
+impl<'a> ClusterScene<'a> {
+    /// A copy of the work, to change.
+    pub(super) fn work(&self) -> ClusterWork {
+        self.cluster.work.clone()
+    }
+
+    /// A copy of the work with a change of that on slots.
+    pub(super) fn work_with(&self, change: impl FnOnce(&mut SlotWork)) -> ClusterWork {
+        let mut work = self.work();
+        if let Some(slots) = &mut work.slots {
+            change(slots);
+        }
+        work
+    }
+
+    /// The answers of a spare, or of a former node.
+    pub(super) fn outside(&self, address: Address) -> Option<&'a NodeAnswers> {
+        self.picture.outside.get(&address)?.as_deref().ok()
+    }
+
+    /// The answers of a spare, before and after it has joined. Then it may get another address.
+    pub(super) fn newcomer(&self, id: &ClusterNodeId, address: Address) -> Option<&'a NodeAnswers> {
+        let joined = self.picture.nodes.get(id).and_then(PictureNode::answers);
+        joined.or_else(|| self.outside(address).filter(|answers| answers.view.id == *id))
+    }
+
+    /// Whether a spare knows other nodes, or they know it.
+    pub(super) fn has_met(&self, id: &ClusterNodeId, address: Address) -> bool {
+        let knows_others = |answers: &NodeAnswers| answers.view.has_handshake || !answers.view.others.is_empty();
+        self.picture.nodes.contains_key(id) || self.newcomer(id, address).is_some_and(knows_others)
+    }
+
+    /// Why keys do not move: that takes the word of every primary.
+    pub(super) fn missing_primary(&self) -> Option<String> {
+        // A former primary that is back has old keys, and claims their slots.
+        let mut nodes = self
+            .picture
+            .nodes
+            .iter()
+            .filter(|(id, node)| node.shard.is_some() && !self.picture.is_primary(id));
+        let former = nodes.find(|(_, node)| node.answers().is_some_and(|its| its.view.own.primary.is_none()));
+        let former = former.map(|(_, node)| format!("{} has not heard of its successor yet", node.address));
+        self.absent_primary(|node| node.is_up() && !node.is_suspected)
+            .or(former)
+    }
+
+    fn absent_primary(&self, is_there: impl Fn(&PictureNode) -> bool) -> Option<String> {
+        let (shard, _, node) = self.picture.primaries().find(|(.., node)| !is_there(node))?;
+        let what = if node.is_up() {
+            "counts as failed for other nodes"
+        } else {
+            "does not answer"
+        };
+        Some(format!("{}, the primary of shard {shard}, {what}", node.address))
+    }
+
+    pub(super) fn is_drained(&self, address: Address) -> bool {
+        self.state.is_drained(address.ip)
+    }
+
+    /// `cluster-node-timeout` as elections go by it: they never take less than a second.
+    pub(super) fn election_ms(&self) -> Age {
+        self.picture.node_timeout_ms.max(1_000)
+    }
+
+    /// The log's time after so long.
+    pub(super) fn log_time_in(&self, ms: Age) -> Timestamp {
+        Timestamp(self.times.log.0.saturating_add(ms))
+    }
+
+    pub(super) fn since(&self, at: Timestamp) -> Age {
+        self.times.log.0.saturating_sub(at.0)
+    }
+
+    /// Why no order at all is given, not even in an emergency.
+    pub fn forbidden(&self) -> Option<String> {
+        self.state.forbids_orders(self.cluster, self.times.wall)
+    }
+
+    /// Why no planned work is done.
+    pub fn held(&self) -> Option<String> {
+        let is_off = self.state.header().planned_work == PlannedWork::Off;
+        let off = || is_off.then(|| "planned work is off: cfgserver changes resume".to_owned());
+        self.forbidden().or_else(off)
+    }
+
+    /// Why the Redis Cluster is left to itself for now: an order could meet an election of its own.
+    pub fn unrest(&self) -> Option<String> {
+        let picture = self.picture;
+        // A node that has just died looks like one that only cfgserver cannot reach, until its neighbours suspect it.
+        let is_reached_by_others =
+            |node: &PictureNode| !node.is_suspected && node.missing_ms().is_none_or(|ms| ms >= 2 * self.election_ms());
+        if let Some(why) = self.absent_primary(is_reached_by_others) {
+            return Some(why);
+        }
+        if !picture.has_majority_without(|_, node| !node.is_up()) {
+            return Some("fewer than a majority of the primaries answer".to_owned());
+        }
+        if !picture.disputed.is_empty() {
+            return Some(format!("two nodes claim slots {}", picture.disputed));
+        }
+        let mut primaries = picture.primaries();
+        if let Some((.., node)) = primaries.find(|(_, id, _)| picture.disagreeing.contains(id)) {
+            return Some(format!(
+                "{} disagrees with other nodes about slots or nodes",
+                node.address
+            ));
+        }
+        let epochs = picture.primaries().filter_map(|(.., node)| node.answers());
+        let mut epochs = epochs.map(|answers| answers.info.current_epoch);
+        epochs
+            .any(|epoch| epoch != self.epoch())
+            .then(|| "an election is open: the nodes have different epochs".to_owned())
+    }
+
+    /// The highest `cluster_current_epoch` of the nodes that answer.
+    pub(super) fn epoch(&self) -> u64 {
+        let epochs = self.picture.answering().map(|(_, answers)| answers.info.current_epoch);
+        epochs.max().unwrap_or(0)
+    }
+
+    /// Why nothing is repaired: that needs the word of every node that is not down.
+    pub(super) fn incomplete(&self) -> Option<String> {
+        let node = self.picture.unknown_node()?;
+        Some(format!("nothing is known of {}", node.address))
+    }
+}

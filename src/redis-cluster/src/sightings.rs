@@ -1,0 +1,177 @@
+//! What one node of cfgserver remembers of the answers of a Redis Cluster's nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, Instant, NodeAnswers, RedisClusterName, Slots,
+};
+
+use super::Witnesses;
+
+/// Why an address gave no answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    /// No node of a Redis Cluster replies there.
+    Missing(Arc<str>),
+    /// A process replies, and what it is cannot be found out.
+    Unreadable(Arc<str>),
+}
+
+impl NoAnswer {
+    pub fn why(&self) -> &Arc<str> {
+        let (Self::Missing(why) | Self::Unreadable(why)) = self;
+        why
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ClusterSightings {
+    /// The result of the last question to each address.
+    addresses: BTreeMap<Address, Result<Arc<NodeAnswers>, NoAnswer>>,
+    nodes: BTreeMap<ClusterNodeId, LastAnswers>,
+    missing_since: BTreeMap<ClusterNodeId, Instant>,
+    disagree_since: Option<Instant>,
+    /// The first open slot, and since when it is.
+    open_since: Option<(u16, Instant)>,
+    /// When slots were last on their way that cfgserver had not sent.
+    others_migrated_at: Option<Instant>,
+}
+
+#[derive(Clone, Debug)]
+struct LastAnswers {
+    answers: Arc<NodeAnswers>,
+    role_since: Instant,
+}
+
+impl ClusterSightings {
+    /// Notes the result of asking an address everything.
+    pub fn put(&mut self, address: Address, result: Result<NodeAnswers, NoAnswer>) {
+        let result = result.map(Arc::new);
+        if let Ok(answers) = &result {
+            // Each promotion gives the shard a new epoch, so that none is missed between two questions.
+            let role = |answers: &NodeAnswers| (answers.view.own.primary.clone(), answers.info.own_epoch);
+            let before = self.nodes.get(&answers.view.id);
+            let before = before.filter(|before| role(&before.answers) == role(answers));
+            let last = LastAnswers {
+                role_since: before.map_or(answers.at, |before| before.role_since),
+                answers: answers.clone(),
+            };
+            self.nodes.insert(answers.view.id.clone(), last);
+        }
+        self.addresses.insert(address, result);
+    }
+
+    /// Whether an address has replied the same to `CLUSTER INFO` before.
+    pub fn is_unchanged(&self, address: Address, info: &ClusterInfo) -> bool {
+        self.answers_at(address).is_some_and(|answers| answers.info == *info)
+    }
+
+    pub fn at(&self, address: Address) -> Option<&Result<Arc<NodeAnswers>, NoAnswer>> {
+        self.addresses.get(&address)
+    }
+
+    pub fn answers_at(&self, address: Address) -> Option<&Arc<NodeAnswers>> {
+        self.at(address)?.as_ref().ok()
+    }
+
+    /// The addresses at which nodes answer now.
+    pub fn answering(&self) -> impl Iterator<Item = (Address, &Arc<NodeAnswers>)> {
+        let all = self.addresses.iter();
+        all.filter_map(|(address, result)| Some((*address, result.as_ref().ok()?)))
+    }
+
+    /// The last answers of a node, and for how long it has had its role by then.
+    pub(super) fn last(&self, id: &ClusterNodeId) -> Option<(&Arc<NodeAnswers>, Age)> {
+        let last = self.nodes.get(id)?;
+        Some((&last.answers, last.answers.at.since(last.role_since)))
+    }
+
+    /// Forgets the addresses that are no longer asked.
+    pub fn keep_addresses(&mut self, asked: &BTreeSet<Address>) {
+        self.addresses.retain(|address, _| asked.contains(address));
+    }
+
+    /// Notes which nodes there are, and which of them are missing. Returns for how long each of these is.
+    pub(super) fn note_missing(
+        &mut self,
+        members: &BTreeSet<ClusterNodeId>,
+        is_missing: impl Fn(&ClusterNodeId) -> bool,
+        now: Instant,
+    ) -> BTreeMap<ClusterNodeId, Age> {
+        self.nodes.retain(|id, _| members.contains(id));
+        let since = |id: &ClusterNodeId| (id.clone(), self.missing_since.get(id).copied().unwrap_or(now));
+        self.missing_since = members.iter().filter(|id| is_missing(id)).map(since).collect();
+        let missing = self.missing_since.iter();
+        missing.map(|(id, since)| (id.clone(), now.since(*since))).collect()
+    }
+
+    /// Adds to a picture for how long nodes have disagreed, and a slot has been open. cfgserver moves the slots `own`.
+    pub(super) fn add_ages(&mut self, picture: &mut ClusterPicture, own: &Slots) {
+        let now = picture.at;
+        let migrations = || picture.answering().flat_map(|(_, answers)| &answers.migrations);
+        let is_foreign = |slots: &Slots| !slots.without(own).is_empty();
+        if is_foreign(&picture.open)
+            || migrations().any(|one| one.is_running && one.is_led_here && is_foreign(&one.slots))
+        {
+            self.others_migrated_at = Some(now);
+        }
+        picture.others_migrated_ms = self.others_migrated_at.map(|at| now.since(at));
+        self.disagree_since = (!picture.disagreeing.is_empty()).then(|| self.disagree_since.unwrap_or(now));
+        self.open_since = picture.open.first().map(|slot| {
+            let known = self.open_since.filter(|(known, _)| *known == slot);
+            known.unwrap_or((slot, now))
+        });
+        picture.disagree_ms = self.disagree_since.map_or(0, |since| now.since(since));
+        picture.open_ms = self.open_since.map_or(0, |(_, since)| now.since(since));
+    }
+}
+
+/// What one node of cfgserver knows of all Redis Clusters.
+#[derive(Debug, Default)]
+pub struct KnownClusters {
+    seen: BTreeMap<RedisClusterName, (Arc<ClusterPicture>, ClusterSightings)>,
+    /// What the other nodes of cfgserver miss, while this one leads.
+    pub witnesses: Witnesses,
+    /// The last turn that was given for counting keys.
+    last_count: Option<Instant>,
+}
+
+impl KnownClusters {
+    /// Counting the keys of a Redis Cluster slot by slot takes 16,384 requests: a hundred at once would take 500 MiB.
+    const COUNTS_APART_MS: Age = 4_000;
+
+    /// Reserves the next turn for counting the keys of one Redis Cluster, and returns when it begins.
+    pub fn turn_to_count(&mut self, now: Instant) -> Instant {
+        let turn = self
+            .last_count
+            .map_or(now, |last| last.plus(Self::COUNTS_APART_MS).max(now));
+        *self.last_count.insert(turn)
+    }
+
+    pub fn put(&mut self, name: &RedisClusterName, picture: Arc<ClusterPicture>, sightings: ClusterSightings) {
+        self.seen.insert(name.clone(), (picture, sightings));
+    }
+
+    pub fn forget(&mut self, name: &RedisClusterName) {
+        self.seen.remove(name);
+    }
+
+    pub fn picture(&self, name: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        self.seen.get(name).map(|(picture, _)| picture.clone())
+    }
+
+    pub fn sightings(&self, name: &RedisClusterName) -> ClusterSightings {
+        let known = self.seen.get(name);
+        known.map(|(_, sightings)| sightings.clone()).unwrap_or_default()
+    }
+
+    /// The primaries that do not answer, and for how long.
+    pub fn missing_primaries(&self, now: Instant) -> BTreeMap<ClusterNodeId, Age> {
+        let missing = self.seen.values().flat_map(|(picture, _)| {
+            let primaries = picture.primaries();
+            primaries.filter_map(|(_, id, node)| Some((id.clone(), node.missing_ms()? + now.since(picture.at))))
+        });
+        missing.collect()
+    }
+}

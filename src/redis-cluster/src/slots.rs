@@ -1,0 +1,30 @@
+//! Work on slots: open ones are closed, shards are made even, and shards and replicas come and go.
+//!
+//! ```text
+//! goal -> plan -> nodes join -> batch after batch -> nodes leave -> another plan, until one is empty
+//!         places  members       batches              members        progress
+//!         level                 one_slot
+//! ```
+//!
+//! What does not live here: the conversations that measure slots and move keys (`conversations/redis_clusters`).
+
+mod batches;
+mod level;
+mod members;
+mod one_slot;
+mod places;
+mod plan;
+mod progress;
+mod requests;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+pub(super) use batches::go_on;
+pub use batches::{SlotJob, big_key_bytes, note_fault, turn_back};
+pub use one_slot::{SetSlot, SlotAt, SlotStep, SlotWish, destination, next_slot_step};
+pub use plan::{PlannedSlots, needs_sizes, plan_founding, plan_slots};
+pub use progress::{adopt, primary_for};
+pub(super) use progress::{drop_ended, next};
+pub use requests::{SlotFindings, unsettled};
+pub(super) use requests::{close, reshard};

@@ -1,0 +1,280 @@
+//! The slots that are on their way: which ones go next, how an atomic migration is watched, and when keys may move.
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::text::data_size;
+use cfgserver_model::{
+    Address, Age, AtomicWay, ClusterPicture, Facts, Failing, Migration, PictureNode, SlotBatch, SlotMove, SlotRoute,
+    SlotWork, Slots, Timestamp,
+};
+
+use super::primary_for;
+use crate::{ClusterOrder, ClusterScene, Next, OrderKind};
+
+/// How often a batch is tried.
+const TRIES_MAX: u32 = 3;
+/// The pause after the first try. It doubles with each one.
+const AGAIN_MS: Age = 1_000;
+/// An atomic migration that fails is repeated as a whole.
+const ATOMIC_BYTES_MAX: u64 = 8 << 30;
+/// A key blocks both nodes for as long as it takes, at about 75 MB/s. That stays below a quarter of `cluster-node-timeout`.
+const BIG_BYTES_PER_TIMEOUT_MS: u64 = 20 << 10;
+const BIG_BYTES_MAX: u64 = 100 << 20;
+/// A node needs so many tenths of the bytes that come as free memory.
+const ROOM_TENTHS: u64 = 13;
+/// Slots that others have opened are left to them for so long.
+const OPEN_MS: Age = 2_000;
+
+/// A step that needs more than the picture.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SlotJob {
+    /// Measure the slots, and make a plan.
+    Plan,
+    /// Look whether some of these slots can go, and put those on record.
+    Begin(SlotBatch),
+    /// Take the next steps of the slots on record, key by key.
+    GoOn,
+}
+
+/// A slot with a larger key does not move key by key.
+pub fn big_key_bytes(picture: &ClusterPicture) -> u64 {
+    BIG_BYTES_MAX.min(picture.node_timeout_ms.saturating_mul(BIG_BYTES_PER_TIMEOUT_MS))
+}
+
+/// Why a node cannot take so many bytes of another one. The text begins with its address.
+pub(super) fn fault_of_move(giver: &Facts, (address, taker): (Address, &Facts), bytes: u64) -> Option<String> {
+    if bytes > 0 && !taker.release.can_follow(&giver.release) {
+        return Some(format!(
+            "{address} runs {}, and cannot take keys of {}",
+            taker.release, giver.release
+        ));
+    }
+    let memory = taker.memory;
+    let free = memory
+        .limit
+        .saturating_sub(memory.used.saturating_sub(memory.uncounted));
+    (memory.limit > 0 && free < bytes / 10 * ROOM_TENTHS).then(|| {
+        let (free, bytes) = (data_size(free), data_size(bytes));
+        format!("{address} has {free} of its maxmemory free: too little for {bytes} and their buffers")
+    })
+}
+
+fn ends_of<'a>(picture: &'a ClusterPicture, route: &SlotRoute) -> [Option<&'a PictureNode>; 2] {
+    [picture.primary(route.from), primary_for(picture, &route.to)].map(|found| found.map(|(_, node)| node))
+}
+
+/// The next slots of a move. Only those go that are where the plan saw them.
+pub(super) fn begin(scene: &ClusterScene<'_>, planned: &SlotMove) -> Next {
+    let picture = scene.picture;
+    let [from, to] = ends_of(picture, &planned.route);
+    let there = from.map(|from| planned.slots.common(&from.slots)).unwrap_or_default();
+    let Some((from, to)) = from
+        .zip(to)
+        .filter(|(from, to)| !there.is_empty() && from.address != to.address)
+    else {
+        return Next::record(scene.work_with(|slots| _ = slots.take_out(&planned.slots)));
+    };
+    if let Some(why) = [from, to].into_iter().find_map(|node| not_ready(picture, node)) {
+        return why;
+    }
+    if scene.is_drained(to.address) {
+        return Next::Wait(format!("{} stands on a drained host", to.address));
+    }
+    let Some((giver, taker)) = from.facts().zip(to.facts()) else {
+        return Next::Rest;
+    };
+    if let Some(why) = fault_of_move(giver, (to.address, taker), planned.bytes_of(&there)) {
+        return Next::record(scene.work_with(|slots| slots.fail(why)));
+    }
+    // Redis replaces no primary without slots: a new shard gets its first one alone, and at once.
+    let most = match to.shard {
+        None => 1,
+        Some(_) => planned.slots.count() / planned.bytes.div_ceil(ATOMIC_BYTES_MAX).max(1),
+    };
+    Next::job(SlotJob::Begin(SlotBatch {
+        slots: there.first_ones(most.max(1)),
+        route: Some(planned.route.clone()),
+        is_atomic: giver.atomic_way_with(taker).is_some(),
+        at: scene.times.log,
+        source: Some(giver.run_id.clone()),
+        ..SlotBatch::default()
+    }))
+}
+
+/// Why slots do not leave or reach a primary now. A replica that is down is not waited for.
+fn not_ready(picture: &ClusterPicture, node: &PictureNode) -> Option<Next> {
+    let address = node.address;
+    if !node.answers().is_some_and(|answers| answers.info.is_ok) {
+        return Some(Next::Wait(format!("{address} does not serve clients yet")));
+    }
+    let mut replicas = node.shard.into_iter().flat_map(|shard| picture.replicas(shard));
+    let (_, behind) = replicas.find(|(_, replica)| replica.is_up() && !replica.copies(node))?;
+    let copies = behind
+        .facts()
+        .is_some_and(|facts| facts.sync_in_progress || facts.loading);
+    let why = format!("{}, a replica of {address}, is not in sync", behind.address);
+    Some(if copies { Next::Await(why) } else { Next::Wait(why) })
+}
+
+/// The next step of the batch on record.
+pub(crate) fn go_on(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch) -> Next {
+    match &batch.route {
+        Some(route) if batch.is_atomic => watch_migration(scene, slots, batch, route),
+        _ => move_keys(scene, batch),
+    }
+}
+
+fn pause(scene: &ClusterScene<'_>, batch: &SlotBatch) -> Option<Next> {
+    let ms = AGAIN_MS << batch.tries.checked_sub(1)?.min(TRIES_MAX - 1);
+    let why = || format!("slots {} are tried again: {}", batch.slots, batch.fault);
+    (scene.since(batch.at) < ms).then(|| Next::Wait(why()))
+}
+
+fn move_keys(scene: &ClusterScene<'_>, batch: &SlotBatch) -> Next {
+    let picture = scene.picture;
+    let [from, to] = batch.route.as_ref().map_or([None; 2], |route| ends_of(picture, route));
+    if let Some(why) = scene.missing_primary() {
+        return hold_writes(scene, batch, from).unwrap_or(Next::Wait(why));
+    }
+    if let Some(to) = to.filter(|to| !to.is_up() && !is_known_empty(picture, batch)) {
+        return Next::Wait(format!(
+            "{} may have keys of slots {}: start it",
+            to.address, batch.slots
+        ));
+    }
+    let is_urgent = !picture.disputed.is_empty() || !picture.uncovered.is_empty();
+    let is_early = scene.since(batch.at) < OPEN_MS && batch.tries == 0 && !is_urgent;
+    if batch.route.is_none() && (is_early || picture.answering().any(|(_, answers)| answers.migrates)) {
+        return Next::Await("another program may still move slots".to_owned());
+    }
+    pause(scene, batch).unwrap_or(Next::job(SlotJob::GoOn))
+}
+
+/// Whether the dead primary of a new shard had no key, by its replicas.
+fn is_known_empty(picture: &ClusterPicture, batch: &SlotBatch) -> bool {
+    let id = batch.route.as_ref().map(|route| &route.to);
+    let replicas = picture
+        .answering()
+        .filter(|(_, its)| its.view.own.primary.as_ref() == id);
+    let is_down = id.and_then(|id| picture.nodes.get(id)?.down_ms()).is_some();
+    is_down && replicas.map(|(_, its)| its.facts.keys).max() == Some(0)
+}
+
+/// The successor of a dead source does not know that keys have left, and would let clients write them anew. So it holds writes from
+/// before its election until the slots are marked again.
+fn hold_writes(scene: &ClusterScene<'_>, batch: &SlotBatch, from: Option<&PictureNode>) -> Option<Next> {
+    let shard = from.filter(|from| !from.is_up())?.shard?;
+    let (dead, _) = scene.picture.primary(shard)?;
+    let orders = scene.picture.replicas(shard).filter_map(|(_, node)| {
+        let answers = node.answers()?;
+        // A pause also holds back what a living primary sends.
+        let is_cut_off = !answers.facts.primary_link_up || answers.view.line(dead)?.failing != Failing::No;
+        let release = &answers.facts.release;
+        let needs_it = release.pauses_writes() && !release.replicates_open_slots();
+        (is_cut_off && needs_it).then(|| ClusterOrder::new(node.address, answers, OrderKind::HoldWrites))
+    });
+    let orders: Vec<ClusterOrder> = orders.collect();
+    let batch = SlotBatch {
+        holds_writes: true,
+        ..batch.clone()
+    };
+    let is_wanted = !orders.is_empty() && !defects::is_on(Mutation::SuccessorTakesWrites);
+    is_wanted.then(|| Next::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), orders))
+}
+
+/// Keys could not move. After some tries they come back; if that fails too, the slots are left as they are.
+pub fn note_fault(slots: &mut SlotWork, why: String, now: Timestamp) {
+    let Some(batch) = &mut slots.batch else { return };
+    (batch.tries, batch.at) = (batch.tries + 1, now);
+    if batch.tries < TRIES_MAX {
+        batch.fault = why;
+    } else if batch.turns_back {
+        let left = batch.slots.clone();
+        slots.ends = None;
+        slots.fail(format!("{why}; slots {left} may be open"));
+        slots.finish(&left, &Slots::default());
+    } else {
+        turn_back(slots, why);
+    }
+}
+
+/// The keys that have left their owner come back, and the work ends.
+pub fn turn_back(slots: &mut SlotWork, why: String) {
+    if let Some(batch) = &mut slots.batch {
+        (batch.turns_back, batch.tries, batch.source) = (true, 0, None);
+    }
+    slots.fail(why);
+}
+
+fn watch_migration(scene: &ClusterScene<'_>, slots: &SlotWork, batch: &SlotBatch, route: &SlotRoute) -> Next {
+    let picture = scene.picture;
+    let primaries = picture.answering().filter(|(_, its)| its.view.own.primary.is_none());
+    let listed = primaries.flat_map(|(node, its)| its.migrations.iter().map(move |one| (node, its, one)));
+    let listed = Vec::from_iter(listed.filter(|(.., one)| !one.slots.common(&batch.slots).is_empty()));
+    let with_fault = |fault: &str| SlotBatch {
+        fault: fault.to_owned(),
+        ..batch.clone()
+    };
+    let unrest = scene.unrest();
+    if let Some((node, its, one)) = listed.iter().find(|(.., one)| one.is_running && one.is_led_here) {
+        // Redis would try for ever.
+        let is_over = slots.ends.is_some() || one.has_failed && unrest.is_none();
+        let Some(way) = its.facts.release.atomic_way().filter(|_| is_over) else {
+            return unrest.map_or_else(|| Next::Await(format!("slots {} are copied", batch.slots)), Next::Wait);
+        };
+        let batch = with_fault(if one.fault.is_empty() { &batch.fault } else { &one.fault });
+        let order = ClusterOrder::new(node.address, its, OrderKind::CancelMigration(way));
+        return Next::record_and_order(scene.work_with(|slots| slots.batch = Some(batch)), vec![order]);
+    }
+    let winding_up = listed.iter().find(|(.., one)| one.is_running);
+    if let Some(why) = unrest.or_else(|| Some(format!("{} still takes part in a migration", winding_up?.0.address))) {
+        return Next::Wait(why);
+    }
+    let [from, to] = ends_of(picture, route);
+    let [left, arrived] = [from, to].map(|node| node.map(|node| batch.slots.common(&node.slots)).unwrap_or_default());
+    let finished = |slots: &mut SlotWork| slots.finish(&batch.slots, &arrived);
+    let goes_on = !left.is_empty() && slots.ends.is_none();
+    let Some((from, to)) = from.zip(to).filter(|(_, to)| goes_on && to.down_ms().is_none()) else {
+        return Next::record(scene.work_with(finished));
+    };
+    let said = |one: &&Migration| one.has_failed && one.is_led_here && !one.fault.is_empty();
+    let fault = listed
+        .iter()
+        .map(|(.., one)| *one)
+        .find(said)
+        .filter(|_| batch.tries > 0);
+    let batch = with_fault(fault.map_or(&batch.fault, |one| &one.fault));
+    if batch.tries >= TRIES_MAX {
+        let why = format!(
+            "slots {left} did not move to {} in {TRIES_MAX} tries: {}",
+            to.address, batch.fault
+        );
+        return Next::record(scene.work_with(|slots| {
+            slots.fail(why);
+            finished(slots);
+        }));
+    }
+    let waits = pause(scene, &batch).or_else(|| [from, to].into_iter().find_map(|node| not_ready(picture, node)));
+    waits
+        .or_else(|| start(scene, batch, left, [from, to]))
+        .unwrap_or(Next::Rest)
+}
+
+fn start(scene: &ClusterScene<'_>, mut batch: SlotBatch, slots: Slots, [from, to]: [&PictureNode; 2]) -> Option<Next> {
+    let (giver, taker) = (from.answers()?, to.answers()?);
+    let Some(way) = giver.facts.atomic_way_with(&taker.facts) else {
+        // A successor runs another release, or a module was loaded.
+        return Some(Next::record(scene.work_with(|slots| slots.batch = None)));
+    };
+    let kind = OrderKind::Migrate {
+        way,
+        slots,
+        to: taker.view.id.clone(),
+    };
+    let order = match way {
+        AtomicWay::Redis => ClusterOrder::new(to.address, taker, kind),
+        AtomicWay::Valkey => ClusterOrder::new(from.address, giver, kind),
+    };
+    (batch.tries, batch.at) = (batch.tries + 1, scene.times.log);
+    let work = scene.work_with(|slots| slots.batch = Some(batch));
+    Some(Next::record_and_order(work, vec![order]))
+}

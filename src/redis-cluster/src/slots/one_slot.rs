@@ -1,0 +1,168 @@
+//! The next step of one slot that moves key by key, whoever has opened it: from what each primary says of it right now.
+//!
+//! | seen | next |
+//! |---|---|
+//! | the taker does not import it, or names another owner | `NODE <owner>` and `IMPORTING` there |
+//! | the owner does not send clients on | `MIGRATING` there |
+//! | the owner has keys | they move |
+//! | it has none | `IMPORTING` and `NODE <taker>` at the taker: only with the mark does it raise its epoch |
+//! | the taker owns it, and others have keys | they move to it |
+//! | others have marks, or name another owner | `NODE <taker>` and `STABLE` there |
+//!
+//! A slot goes on if keys are at the taker or can arrive there. Else the owner is its own taker. Nodes are places in one list.
+
+use cfgserver_model::defects::{self, Mutation};
+
+/// One slot at one primary.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SlotAt {
+    /// The owner that it names, if that is in the list.
+    pub owner: Option<usize>,
+    pub imports: bool,
+    /// It sends clients on for keys that it lacks: to this node, if that is in the list.
+    pub migrates: Option<Option<usize>>,
+    pub keys: u64,
+    /// It counts keys only in slots that it owns or imports.
+    pub hides_keys: bool,
+    /// The primary of the shard that its mark names: the named node may have failed over.
+    pub sends_to: Option<usize>,
+    pub epoch: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SlotWish {
+    /// Where the plan has the slot go.
+    pub to: Option<usize>,
+    /// A slot that is closed at this node is opened.
+    pub opens_at: Option<usize>,
+    /// Keys that have left come back.
+    pub turns_back: bool,
+}
+
+/// The forms of `CLUSTER SETSLOT`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SetSlot {
+    Importing(usize),
+    Migrating(usize),
+    Node(usize),
+    Stable,
+}
+
+/// The steps in the order in which they go first among many slots: clients miss keys until the marks are set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SlotStep {
+    /// Marks are set before keys move.
+    Mark(Vec<(usize, SetSlot)>),
+    /// A node takes the slot. The former owner deletes the keys that it still has.
+    Take(Vec<(usize, SetSlot)>),
+    /// Nodes without keys are told the owner.
+    Tell(Vec<(usize, SetSlot)>),
+    Carry {
+        from: usize,
+        to: usize,
+    },
+    /// No node has it, or is named for it.
+    Lost,
+    /// It is closed at this node.
+    Closed(usize),
+}
+
+pub fn next_slot_step(nodes: &[SlotAt], wish: SlotWish) -> SlotStep {
+    let Some((owner, is_disputed)) = owner(nodes) else {
+        return heir(nodes, wish).map_or(SlotStep::Lost, |heir| take(nodes, heir, None));
+    };
+    let turns_back = wish.turns_back && nodes[owner].keys > 0;
+    match taker(nodes, owner, wish).filter(|_| !is_disputed && !turns_back) {
+        Some(taker) => go_on(nodes, owner, taker),
+        None => settle(nodes, owner),
+    }
+}
+
+/// Where the steps of a slot lead that others have left open.
+pub fn destination(nodes: &[SlotAt]) -> Option<usize> {
+    let wish = SlotWish::default();
+    match owner(nodes) {
+        Some((owner, is_disputed)) => taker(nodes, owner, wish).filter(|_| !is_disputed).or(Some(owner)),
+        None => heir(nodes, wish),
+    }
+}
+
+/// The node that claims a slot, and whether others do too. Gossip would make the higher epoch win, and the loser delete its keys.
+fn owner(nodes: &[SlotAt]) -> Option<(usize, bool)> {
+    let claimants = (0..nodes.len()).filter(|at| nodes[*at].owner == Some(*at));
+    let owner = claimants.clone().max_by_key(|at| nodes[*at].epoch)?;
+    Some((owner, claimants.count() > 1))
+}
+
+/// The node that gets a slot without an owner: the one with its keys, else the one that it was going to.
+fn heir(nodes: &[SlotAt], wish: SlotWish) -> Option<usize> {
+    let is_named = |at: usize| nodes.iter().any(|node| node.owner == Some(at));
+    let rank = |at: &usize| (nodes[*at].keys, nodes[*at].imports, wish.to == Some(*at), is_named(*at));
+    let best = (0..nodes.len()).max_by_key(rank);
+    best.filter(|at| rank(at) != (0, false, false, false))
+}
+
+/// The node that a slot is on its way to.
+fn taker(nodes: &[SlotAt], owner: usize, wish: SlotWish) -> Option<usize> {
+    let sent_to = nodes[owner].sends_to;
+    let is_on_its_way =
+        |at: &usize| nodes[*at].keys > 0 || (nodes[*at].imports || nodes[*at].hides_keys) && sent_to == Some(*at);
+    if wish.to == Some(owner) {
+        return None;
+    }
+    let wished = wish
+        .to
+        .filter(|to| is_on_its_way(to) || wish.opens_at == Some(owner) && sent_to.is_none_or(|at| at == *to));
+    let importers = (0..nodes.len()).filter(|at| nodes[*at].imports && nodes[*at].keys > 0);
+    let found = wished.or(sent_to.filter(is_on_its_way));
+    let found = found.or_else(|| importers.max_by_key(|at| nodes[*at].keys));
+    found.filter(|at| *at != owner)
+}
+
+fn go_on(nodes: &[SlotAt], owner: usize, taker: usize) -> SlotStep {
+    let (giver, target) = (nodes[owner], nodes[taker]);
+    if !target.imports || target.owner != Some(owner) {
+        // A node does not follow gossip about a slot that it imports, so it misses a failover of the owner.
+        let named = (target.owner != Some(owner)).then_some(SetSlot::Node(owner));
+        let words = named.into_iter().chain([SetSlot::Importing(owner)]);
+        SlotStep::Mark(words.map(|word| (taker, word)).collect())
+    } else if giver.migrates != Some(Some(taker)) {
+        SlotStep::Mark(vec![(owner, SetSlot::Migrating(taker))])
+    } else if giver.keys > 0 && !defects::is_on(Mutation::SlotTakenWithKeysLeft) {
+        SlotStep::Carry { from: owner, to: taker }
+    } else {
+        take(nodes, taker, Some(owner))
+    }
+}
+
+fn take(nodes: &[SlotAt], taker: usize, from: Option<usize>) -> SlotStep {
+    let from = from.or_else(|| (0..nodes.len()).find(|at| *at != taker));
+    let words = from.map(SetSlot::Importing).into_iter().chain([SetSlot::Node(taker)]);
+    SlotStep::Take(words.map(|word| (taker, word)).collect())
+}
+
+/// The slot stays with its owner.
+fn settle(nodes: &[SlotAt], owner: usize) -> SlotStep {
+    if nodes[owner].imports || nodes[owner].migrates.is_some() {
+        return SlotStep::Mark(vec![(owner, SetSlot::Stable)]);
+    }
+    let others = || nodes.iter().enumerate().filter(|(at, _)| *at != owner);
+    if let Some((at, holder)) = others().find(|(_, node)| node.keys > 0) {
+        // Without a mark, a second owner would take new keys, and any other node would send `MIGRATE` on.
+        return match holder.owner == Some(at) {
+            true if holder.migrates != Some(Some(owner)) => SlotStep::Mark(vec![(at, SetSlot::Migrating(owner))]),
+            false if !holder.imports => SlotStep::Mark(vec![(at, SetSlot::Stable), (at, SetSlot::Importing(owner))]),
+            _ => SlotStep::Carry { from: at, to: owner },
+        };
+    }
+    let mut words = Vec::new();
+    for (at, node) in others() {
+        words.extend(node.imports.then_some((at, SetSlot::Stable)));
+        let is_told = node.owner == Some(owner) && node.migrates.is_none();
+        words.extend((!is_told).then_some((at, SetSlot::Node(owner))));
+    }
+    match words.is_empty() {
+        true => SlotStep::Closed(owner),
+        false => SlotStep::Tell(words),
+    }
+}

@@ -1,0 +1,169 @@
+//! Chooses the spares for new shards and replicas, and the replicas that are too many.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use cfgserver_model::text::count;
+use cfgserver_model::{Address, ClusterNodeId, JoiningNode, NodeAnswers, ShardNumber};
+use cfgserver_state::Zones;
+
+use crate::{ClusterScene, spare_fault};
+
+/// The nodes that are wanted.
+pub(super) struct Wanted {
+    /// Shards that lack replicas, once for each.
+    pub(super) lacking: Vec<ShardNumber>,
+    pub(super) new_shards: usize,
+    /// Of each new shard.
+    pub(super) replicas: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Care {
+    /// Primaries are spread over hosts, and copies over zones.
+    Spread,
+    /// Hosts with many spares go first, so that the last ones do not share a host.
+    Enough,
+}
+
+struct Choice<'a> {
+    scene: &'a ClusterScene<'a>,
+    care: Care,
+    free: Vec<(Address, &'a NodeAnswers)>,
+    chosen: Vec<JoiningNode>,
+}
+
+/// The spares that join, each new primary before its replicas. No host gets two copies of a shard.
+pub(super) fn choose(scene: &ClusterScene<'_>, wanted: &Wanted) -> Result<Vec<JoiningNode>, String> {
+    let (mut free, mut faults) = (Vec::new(), Vec::new());
+    for address in scene.cluster.spares() {
+        let drained = || scene.is_drained(address).then(|| "stands on a drained host".to_owned());
+        match (
+            spare_fault(scene, address, None).or_else(drained),
+            scene.outside(address),
+        ) {
+            (None, Some(answers)) => free.push((address, answers)),
+            (why, _) => faults.push(format!("; {address} {}", why.unwrap_or_default())),
+        }
+    }
+    // Nodes that were added by hand, or by work that a restore has forgotten.
+    let idle = scene
+        .picture
+        .answering()
+        .filter(|(node, its)| node.shard.is_none() && its.facts.keys == 0);
+    let idle = idle.filter(|(node, _)| !scene.is_drained(node.address));
+    free.extend(idle.map(|(node, answers)| (node.address, answers)));
+    let found = [Care::Spread, Care::Enough].into_iter().find_map(|care| {
+        let choice = Choice {
+            scene,
+            care,
+            free: free.clone(),
+            chosen: Vec::new(),
+        };
+        choice.all(wanted)
+    });
+    found.ok_or_else(|| {
+        let needed = wanted.lacking.len() + wanted.new_shards * (1 + wanted.replicas);
+        let hosts: BTreeSet<IpAddr> = free.iter().map(|(address, _)| address.ip).collect();
+        format!(
+            "it takes {}, and no host gets two copies of a shard; there are {} on {}{}: add some to spares",
+            count(needed as u64, "spare"),
+            free.len(),
+            count(hosts.len() as u64, "host"),
+            faults.concat(),
+        )
+    })
+}
+
+impl<'a> Choice<'a> {
+    fn all(mut self, wanted: &Wanted) -> Option<Vec<JoiningNode>> {
+        let picture = self.scene.picture;
+        for shard in &wanted.lacking {
+            let (id, primary) = picture.primary(*shard)?;
+            let hosts = picture.replicas(*shard).map(|(_, node)| node.address.ip);
+            let hosts = hosts.chain([primary.address.ip]).collect();
+            let scene = self.scene;
+            self.replica(id, hosts, |address, _| {
+                spare_fault(scene, address, Some(*shard)).is_none()
+            })?;
+        }
+        for _ in 0..wanted.new_shards {
+            let (address, primary) = self.primary()?;
+            for _ in 0..wanted.replicas {
+                let fits = |_, spare: &NodeAnswers| spare.facts.release.can_follow(&primary.facts.release);
+                self.replica(&primary.view.id, vec![address.ip], fits)?;
+            }
+        }
+        Some(self.chosen)
+    }
+
+    fn spares_on(&self, host: IpAddr) -> Reverse<usize> {
+        Reverse(self.free.iter().filter(|(other, _)| other.ip == host).count())
+    }
+
+    fn take(&mut self, place: usize, copies: Option<&ClusterNodeId>) -> (Address, &'a NodeAnswers) {
+        let (address, answers) = self.free.remove(place);
+        let (id, copies) = (answers.view.id.clone(), copies.cloned());
+        self.chosen.push(JoiningNode { id, address, copies });
+        (address, answers)
+    }
+
+    fn primary(&mut self) -> Option<(Address, &'a NodeAnswers)> {
+        let present = self.scene.picture.primaries().map(|(.., node)| node.address.ip);
+        let new = self.chosen.iter().filter(|node| node.copies.is_none());
+        let hosts: Vec<IpAddr> = present.chain(new.map(|node| node.address.ip)).collect();
+        let zones = Zones::of(self.scene.state);
+        let primaries = (0..self.free.len()).filter(|place| self.free[*place].1.view.own.primary.is_none());
+        let place = primaries.min_by_key(|place| {
+            let (host, is_spare) = (self.free[*place].0.ip, self.free[*place].1.view.others.is_empty());
+            let on_host = hosts.iter().filter(|other| **other == host).count();
+            let in_zone = hosts.iter().filter(|other| zones.of_ip(**other) == zones.of_ip(host));
+            let crowd = (self.care == Care::Spread).then(|| (is_spare, on_host, in_zone.count()));
+            (crowd, self.spares_on(host))
+        })?;
+        Some(self.take(place, None))
+    }
+
+    /// `hosts` have copies of the shard, besides those that were chosen.
+    fn replica(
+        &mut self,
+        of: &ClusterNodeId,
+        mut hosts: Vec<IpAddr>,
+        fits: impl Fn(Address, &NodeAnswers) -> bool,
+    ) -> Option<()> {
+        let chosen = self.chosen.iter().filter(|node| node.copies.as_ref() == Some(of));
+        hosts.extend(chosen.map(|node| node.address.ip));
+        let zones = Zones::of(self.scene.state);
+        let free = self.free.iter().enumerate();
+        let free = free.filter(|(_, (address, answers))| !hosts.contains(&address.ip) && fits(*address, answers));
+        let (place, _) = free.min_by_key(|(_, (address, answers))| {
+            let copies_it = answers.view.own.primary.as_ref() == Some(of);
+            let shares_zone = hosts.iter().any(|host| zones.of_ip(*host) == zones.of_ip(address.ip));
+            (
+                !copies_it,
+                shares_zone && self.care == Care::Spread,
+                self.spares_on(address.ip),
+            )
+        })?;
+        self.take(place, Some(of));
+        Some(())
+    }
+}
+
+/// The replicas of a shard beyond `wanted`. Those stay that are in sync, and furthest from the other copies.
+pub(super) fn surplus(scene: &ClusterScene<'_>, shard: ShardNumber, wanted: usize) -> Vec<ClusterNodeId> {
+    let (picture, zones) = (scene.picture, Zones::of(scene.state));
+    let mut hosts = Vec::from_iter(picture.primary(shard).map(|(_, node)| node.address.ip));
+    let mut left = Vec::from_iter(picture.replicas(shard));
+    for _ in 0..wanted.min(left.len()) {
+        left.sort_by_key(|(id, node)| {
+            let host = node.address.ip;
+            let shares_zone = hosts.iter().any(|other| zones.of_ip(*other) == zones.of_ip(host));
+            let is_in_sync = picture.copies(shard).any(|(copy, _)| copy == *id);
+            (!is_in_sync, hosts.contains(&host), shares_zone)
+        });
+        hosts.push(left.remove(0).1.address.ip);
+    }
+    left.into_iter().map(|(id, _)| id.clone()).collect()
+}

@@ -1,0 +1,415 @@
+//! The plan for a goal: which nodes join and leave, which slots move, what that costs, and what speaks against it.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::text::{count, data_size, span};
+use cfgserver_model::{
+    Address, ClusterNodeId, ClusterPicture, Facts, Measure, Shard, ShardNumber, SlotGoal, SlotMove, SlotPlan,
+    SlotRoute, SlotSize, SlotSizes, Slots,
+};
+
+use super::batches::{big_key_bytes, fault_of_move};
+use super::level::{AIM_PERCENT, Owners};
+use super::places::{self, Wanted};
+use crate::ClusterScene;
+
+/// Empty slots between two that take the same way go with them, up to so many: clients get every range in each reply about slots.
+const GAP_MAX: usize = 32;
+/// For the time that a plan shows: a link of 1 Gbit/s, and what a primary does beside its clients.
+const ATOMIC_BYTES_PER_MS: u64 = 100_000;
+const KEY_BYTES_PER_MS: u64 = 40_000;
+const KEYS_PER_MS: u64 = 50;
+const SLOTS_PER_MS: u64 = 2;
+
+/// A plan with its words.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PlannedSlots {
+    pub plan: SlotPlan,
+    pub refused: Vec<String>,
+    pub lines: Vec<String>,
+    /// The shards are even afterwards, or need not be.
+    pub is_even: bool,
+}
+
+/// A shard that is there, or will be.
+struct Side<'a> {
+    number: Option<ShardNumber>,
+    id: ClusterNodeId,
+    address: Address,
+    facts: &'a Facts,
+}
+
+struct Planner<'a> {
+    scene: &'a ClusterScene<'a>,
+    /// By slot.
+    sizes: Vec<SlotSize>,
+    sides: Vec<Side<'a>>,
+    described: Described,
+    planned: PlannedSlots,
+}
+
+/// What the lines of a plan cover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Described {
+    NodesAndData,
+    /// A new Redis Cluster has no data to move.
+    Nodes,
+}
+
+/// Whether the plan for a goal moves slots, if the shards are not even.
+pub fn needs_sizes(scene: &ClusterScene<'_>, goal: SlotGoal) -> bool {
+    let wanted = scene.cluster.config.shape.shards.map(usize::from);
+    match goal {
+        SlotGoal::Close | SlotGoal::Found => false,
+        SlotGoal::Even(_) | SlotGoal::EvenShape => true,
+        SlotGoal::Shape => wanted.is_some_and(|wanted| wanted != scene.picture.shards.len()),
+    }
+}
+
+pub fn plan_slots(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes) -> PlannedSlots {
+    plan(scene, goal, sizes, Described::NodesAndData)
+}
+
+fn plan(scene: &ClusterScene<'_>, goal: SlotGoal, sizes: &SlotSizes, described: Described) -> PlannedSlots {
+    let mut planner = Planner {
+        scene,
+        sizes: Vec::from_iter((0..Slots::COUNT).map(|slot| sizes.get(&slot).copied().unwrap_or_default())),
+        sides: Vec::new(),
+        described,
+        planned: PlannedSlots {
+            is_even: true,
+            ..PlannedSlots::default()
+        },
+    };
+    if let Err(why) = planner.plan(goal) {
+        planner.planned.refused.push(why);
+    }
+    planner.planned
+}
+
+/// The plan of a Redis Cluster whose only node has no slots yet: as if it had all.
+pub fn plan_founding(scene: &ClusterScene<'_>) -> PlannedSlots {
+    let mut picture = ClusterPicture::clone(scene.picture);
+    if let Some((id, node)) = picture.nodes.iter_mut().next() {
+        (node.shard, node.slots, picture.uncovered) = (Some(1), Slots::all(), Slots::default());
+        let (primary, replicas) = (id.clone(), Vec::new());
+        picture.shards.insert(1, Shard { primary, replicas });
+    }
+    let picture = &picture;
+    let scene = ClusterScene { picture, ..*scene };
+    let mut planned = plan(&scene, SlotGoal::Shape, &SlotSizes::new(), Described::Nodes);
+    let first = picture.nodes.values().map(|node| format!("first     {}", node.address));
+    planned.lines.splice(0..0, first);
+    planned
+}
+
+impl<'a> Planner<'a> {
+    fn say(&mut self, what: &str, text: String) {
+        self.planned.lines.push(format!("{what:9} {text}"));
+    }
+
+    fn say_of_data(&mut self, what: &str, text: String) {
+        if self.described == Described::NodesAndData {
+            self.say(what, text);
+        }
+    }
+
+    fn plan(&mut self, goal: SlotGoal) -> Result<(), String> {
+        let (scene, picture) = (self.scene, self.scene.picture);
+        if !picture.uncovered.is_empty() {
+            return Err(format!("slots {} have no owner", picture.uncovered));
+        }
+        for (number, id, node) in picture.primaries() {
+            let (number, id, address) = (Some(number), id.clone(), node.address);
+            let facts = node.facts().ok_or_else(|| format!("{address} does not answer"))?;
+            self.sides.push(Side {
+                number,
+                id,
+                address,
+                facts,
+            });
+        }
+        let mut owners = Owners {
+            of_slot: vec![None; self.sizes.len()],
+            leaves: vec![false; self.sides.len()],
+        };
+        for (side, (.., node)) in picture.primaries().enumerate() {
+            for slot in node.slots.iter() {
+                owners.of_slot[usize::from(slot)] = Some(side);
+            }
+        }
+        let measure = match goal {
+            SlotGoal::Even(measure) => measure,
+            _ => self.shape(&mut owners).map(|()| Measure::Memory)?,
+        };
+        match needs_sizes(scene, goal) {
+            true => self.moves(owners, goal, measure),
+            false => Ok(()),
+        }
+    }
+
+    /// Chooses the nodes that join and leave. Of too many shards, those with the least data go.
+    fn shape(&mut self, owners: &mut Owners) -> Result<(), String> {
+        let (scene, picture, shape) = (self.scene, self.scene.picture, self.scene.cluster.config.shape);
+        let (present, totals) = (self.sides.len(), owners.totals(&self.weights(Measure::Memory)));
+        let shards = shape.shards.map_or(present, usize::from);
+        let mut by_size = Vec::from_iter(0..present);
+        by_size.sort_by_key(|side| (totals[*side], Reverse(*side)));
+        for side in by_size.into_iter().take(present.saturating_sub(shards)) {
+            owners.leaves[side] = true;
+        }
+        let usual = picture.shards.values().map(|shard| shard.replicas.len()).max();
+        let mut wanted = Wanted {
+            lacking: Vec::new(),
+            new_shards: shards.saturating_sub(present),
+            replicas: shape.replicas.map_or(usual.unwrap_or(0), usize::from),
+        };
+        for ((number, shard), leaves) in picture.shards.iter().zip(&owners.leaves) {
+            let leaving = &mut self.planned.plan.leaving;
+            if *leaves {
+                let nodes = shard.replicas.iter().chain([&shard.primary]);
+                leaving.extend(nodes.map(|id| (id.clone(), Some(*number))));
+            } else if shape.replicas.is_some() {
+                let surplus = places::surplus(scene, *number, wanted.replicas);
+                leaving.extend(surplus.into_iter().map(|id| (id, None)));
+                wanted
+                    .lacking
+                    .extend((shard.replicas.len()..wanted.replicas).map(|_| *number));
+            }
+        }
+        self.planned.plan.joining = places::choose(scene, &wanted)?;
+        for node in self.planned.plan.joining.iter().filter(|node| node.copies.is_none()) {
+            let answers = scene.newcomer(&node.id, node.address);
+            self.sides.push(Side {
+                number: None,
+                id: node.id.clone(),
+                address: node.address,
+                facts: &answers
+                    .ok_or_else(|| format!("{} does not answer", node.address))?
+                    .facts,
+            });
+            owners.leaves.push(false);
+        }
+        self.describe_nodes();
+        if shards < 3 && shape.shards.is_some() {
+            self.say(
+                "mind",
+                "with fewer than 3 shards, Redis replaces no dead primary".to_owned(),
+            );
+        }
+        Ok(())
+    }
+
+    fn describe_nodes(&mut self) {
+        let (picture, plan) = (self.scene.picture, self.planned.plan.clone());
+        let list = |addresses: Vec<Address>| Vec::from_iter(addresses.iter().map(Address::to_string)).join(", ");
+        for side in 0..self.sides.len() {
+            let Side {
+                number, id, address, ..
+            } = &self.sides[side];
+            let replicas = plan.joining.iter().filter(|node| node.copies.as_ref() == Some(id));
+            let (replicas, address) = (list(replicas.map(|node| node.address).collect()), *address);
+            match (*number, replicas.is_empty()) {
+                (None, true) => self.say("new", format!("{address}, without a replica")),
+                (None, false) => self.say("new", format!("{address} with {replicas}")),
+                (Some(number), false) => self.say("replicas", format!("{replicas} for shard {number}")),
+                (Some(_), true) => {}
+            }
+        }
+        let leaving = plan.leaving.keys().filter_map(|id| picture.nodes.get(id));
+        if !plan.leaving.is_empty() {
+            let leaving = list(leaving.map(|node| node.address).collect());
+            self.say("leaving", format!("{leaving}: emptied, and spares afterwards"));
+        }
+    }
+
+    fn weights(&self, measure: Measure) -> Vec<u64> {
+        let weight = |size: &SlotSize| match measure {
+            Measure::Memory => size.bytes,
+            Measure::Load => size.cpu_us.unwrap_or(0),
+        };
+        self.sizes.iter().map(weight).collect()
+    }
+
+    fn is_atomic(&self) -> bool {
+        let with_first = |side: &Side<'_>| side.facts.atomic_way_with(self.sides[0].facts);
+        self.sides.iter().all(|side| with_first(side).is_some())
+    }
+
+    /// Why a slot stays where it is.
+    fn pinned(&self, slot: usize, is_atomic: bool) -> Option<String> {
+        let work = self.scene.cluster.work.slots.as_ref();
+        let known = work.and_then(|work| work.pinned.as_ref());
+        let known = known.filter(|(slots, _)| u16::try_from(slot).is_ok_and(|slot| slots.contains(slot)));
+        let largest = self.sizes[slot].largest_key;
+        let is_big = !is_atomic && largest > big_key_bytes(self.scene.picture);
+        let big = || {
+            format!(
+                "slot {slot} has a key of {}, which would block both nodes",
+                data_size(largest)
+            )
+        };
+        known.map(|(_, why)| why.clone()).or_else(|| is_big.then(big))
+    }
+
+    fn moves(&mut self, mut owners: Owners, goal: SlotGoal, measure: Measure) -> Result<(), String> {
+        let (weights, before, is_atomic) = (self.weights(measure), owners.of_slot.clone(), self.is_atomic());
+        let is_resized = owners.leaves.contains(&true) || self.sides.iter().any(|side| side.number.is_none());
+        let extremes = owners.extremes(&weights);
+        let movable = (0..weights.len())
+            .rev()
+            .filter(|slot| self.pinned(*slot, is_atomic).is_none());
+        let (mut full, empty): (Vec<usize>, Vec<usize>) = movable.partition(|slot| weights[*slot] > 0);
+        if measure == Measure::Load {
+            // Slots with much load for their bytes go first.
+            let sum = |weights: &[u64]| weights.iter().copied().map(u128::from).sum::<u128>();
+            let (load, bytes) = (sum(&weights), sum(&self.weights(Measure::Memory)));
+            full.sort_by_key(|slot| {
+                u128::from(weights[*slot]) * bytes < 2 * load * u128::from(self.sizes[*slot].bytes)
+            });
+        }
+        if is_resized || !owners.is_even(&weights) {
+            owners.level(&weights, &full, AIM_PERCENT);
+        }
+        let (least, most) = owners.extremes(&weights);
+        if !is_resized && most - least >= extremes.1 - extremes.0 {
+            owners.of_slot.clone_from(&before);
+        }
+        match goal {
+            SlotGoal::Even(_) => self.fill_gaps(&before, &mut owners.of_slot),
+            // Later keys are spread by the number of slots.
+            _ if is_resized || !owners.is_even(&vec![1; weights.len()]) => {
+                owners.level(&vec![1; weights.len()], &empty, 100);
+            }
+            _ => {}
+        }
+        self.planned.is_even = owners.is_even(&weights);
+        self.describe_totals(measure, extremes, owners.extremes(&weights));
+        let left = owners
+            .of_slot
+            .iter()
+            .position(|owner| owner.is_some_and(|owner| owners.leaves[owner]));
+        if let Some(slot) = left {
+            let why = self.pinned(slot, is_atomic).unwrap_or_default();
+            return Err(format!("a shard cannot give all its slots away: {why}"));
+        }
+        self.collect_moves(&before, &owners.of_slot);
+        self.describe_big_keys(is_atomic);
+        Ok(())
+    }
+
+    fn fill_gaps(&self, before: &[Option<usize>], after: &mut [Option<usize>]) {
+        let moved = Vec::from_iter((0..before.len()).filter(|slot| before[*slot] != after[*slot]));
+        for pair in moved.windows(2) {
+            let (first, last) = (pair[0], pair[1]);
+            let is_free = |slot: usize| self.sizes[slot].keys == 0 && before[slot] == before[first];
+            let is_same_way = (before[first], after[first]) == (before[last], after[last]);
+            if is_same_way && last - first <= GAP_MAX && (first + 1..last).all(is_free) {
+                let taker = after[first];
+                after[first..last].fill(taker);
+            }
+        }
+    }
+
+    fn collect_moves(&mut self, before: &[Option<usize>], after: &[Option<usize>]) {
+        let mut ways: BTreeMap<(usize, usize), Vec<u16>> = BTreeMap::new();
+        for (slot, way) in (0..Slots::COUNT).zip(before.iter().zip(after)) {
+            if let (Some(from), Some(to)) = way
+                && from != to
+            {
+                ways.entry((*from, *to)).or_default().push(slot);
+            }
+        }
+        let (mut gets, mut ms, mut atomic) = (vec![0; self.sides.len()], 0, 0);
+        // Each gets one refusal, however many shards give it slots.
+        let mut unfit_takers = BTreeSet::new();
+        for ((from, to), slots) in ways {
+            let sizes = || slots.iter().map(|slot| self.sizes[usize::from(*slot)]);
+            let (bytes, keys) = (
+                sizes().map(|size| size.bytes).sum(),
+                sizes().map(|size| size.keys).sum::<u64>(),
+            );
+            let (giver, taker) = (&self.sides[from], &self.sides[to]);
+            gets[to] += bytes;
+            let fault = fault_of_move(giver.facts, (taker.address, taker.facts), gets[to]);
+            let fault = fault.filter(|_| unfit_takers.insert(to));
+            self.planned.refused.extend(fault);
+            let is_atomic = giver.facts.atomic_way_with(taker.facts).is_some();
+            atomic += u64::from(is_atomic);
+            ms += match is_atomic {
+                true => bytes / ATOMIC_BYTES_PER_MS,
+                false => bytes / KEY_BYTES_PER_MS + keys / KEYS_PER_MS + slots.len() as u64 / SLOTS_PER_MS,
+            };
+            let route = SlotRoute {
+                from: giver.number.unwrap_or_default(),
+                to: taker.id.clone(),
+            };
+            let slots = Slots::of(slots);
+            self.planned.plan.moves.push(SlotMove { route, slots, bytes });
+        }
+        self.describe_moves(ms, atomic);
+    }
+
+    fn describe_totals(&mut self, measure: Measure, before: (u64, u64), after: (u64, u64)) {
+        let all = self.weights(measure).iter().sum::<u64>().max(1);
+        let shown = |weight: u64| match measure {
+            Measure::Memory => data_size(weight),
+            Measure::Load => format!("{} %", u128::from(weight) * 100 / u128::from(all)),
+        };
+        let (what, most, least) = match measure {
+            Measure::Memory => ("memory", "fullest", "emptiest"),
+            Measure::Load => ("load", "busiest", "idlest"),
+        };
+        let then = match (before == after, self.planned.is_even) {
+            (true, true) => ": even".to_owned(),
+            (true, false) => ": no slot that can move brings them closer".to_owned(),
+            (false, _) => format!("; then {} and {}", shown(after.1), shown(after.0)),
+        };
+        self.say_of_data(
+            what,
+            format!("{most} shard {}, {least} {}{then}", shown(before.1), shown(before.0)),
+        );
+    }
+
+    fn describe_moves(&mut self, ms: u64, atomic: u64) {
+        let moves = &self.planned.plan.moves;
+        let (steps, bytes) = (moves.len() as u64, moves.iter().map(|one| one.bytes).sum());
+        let slots: u64 = moves.iter().map(|one| one.slots.count()).sum();
+        let pauses = format!("writes to them wait up to 0.2 s, {}", count(atomic, "time"));
+        let how = match atomic {
+            _ if steps == 0 => return,
+            0 => "key by key; writes wait up to 50 ms, and longer behind a large key".to_owned(),
+            _ if atomic == steps => format!("atomically; {pauses}"),
+            _ => format!("{atomic} atomically and the others key by key; {pauses}"),
+        };
+        let (size, time, steps) = (
+            data_size(bytes),
+            span(ms.div_ceil(1_000).max(1) * 1_000),
+            count(steps, "step"),
+        );
+        let text = format!(
+            "{slots} of {} move with {size} in {steps}: about {time}, {how}",
+            Slots::COUNT
+        );
+        self.say_of_data("slots", text);
+    }
+
+    fn describe_big_keys(&mut self, is_atomic: bool) {
+        let limit = big_key_bytes(self.scene.picture);
+        let moving = Slots::union(self.planned.plan.moves.iter().map(|one| &one.slots));
+        let big = (0..Slots::COUNT).filter(|slot| self.sizes[usize::from(*slot)].largest_key > limit);
+        let big = Slots::of(big.filter(|slot| !is_atomic || moving.contains(*slot)));
+        let fate = match is_atomic {
+            true => "they move too, because the servers move slots atomically",
+            false => "these slots stay, because such a key blocks both nodes while it moves",
+        };
+        if !big.is_empty() {
+            let noun = if big.count() == 1 { "slot" } else { "slots" };
+            self.say(
+                "big keys",
+                format!("above {}, in {noun} {big}: {fate}", data_size(limit)),
+            );
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! `close` and `reshard`: what speaks against them, what they cost, and the work that they become.
+
+use cfgserver_model::{Address, Age, ClusterPicture, Measure, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots};
+
+use super::plan_slots;
+use crate::requests::Check;
+
+/// A slot that is open for so long is not on its way.
+const LEFT_OPEN_MS: Age = 5_000;
+
+/// What the nodes were asked for a request, beside the picture.
+#[derive(Clone, Debug, Default)]
+pub struct SlotFindings {
+    pub sizes: SlotSizes,
+    /// The slots that are not closed, in words.
+    pub lines: Vec<String>,
+    /// Keys that two nodes have with different values, in words.
+    pub doubles: Vec<String>,
+    /// The nodes that have those.
+    pub holders: Vec<Address>,
+    /// Why something could not be asked.
+    pub fault: Option<String>,
+}
+
+/// The slots that `close` deals with. One that no node has or is named for has lost its data: people decide about that.
+pub fn unsettled(picture: &ClusterPicture) -> Slots {
+    let lines = picture.answering().flat_map(|(_, answers)| answers.view.lines());
+    let named = Slots::union(lines.map(|(_, line)| &line.slots));
+    Slots::union([&picture.open, &picture.disputed, &picture.uncovered.common(&named)])
+}
+
+pub(crate) fn close(check: &mut Check<'_>, keep: Option<Address>, found: &SlotFindings) {
+    let (scene, name) = (check.scene, &check.scene.cluster.name);
+    let slots = unsettled(scene.picture);
+    let lost = scene.picture.uncovered.without(&slots);
+    if !lost.is_empty() {
+        check.say(format!(
+            "slots {lost} have no owner and no keys: CLUSTER ADDSLOTS gives them one"
+        ));
+    }
+    if slots.is_empty() {
+        return check.say("no slot is open or disputed".to_owned());
+    }
+    let work = scene.cluster.work.slots.as_ref();
+    let is_busy = work.is_some_and(|work| work.batch.is_some());
+    let busy =
+        is_busy.then(|| format!("slots of {name} are on their way: cfgserver changes cancel {name} closes them"));
+    check.refuse(
+        [scene.held(), busy, scene.missing_primary(), found.fault.clone()]
+            .into_iter()
+            .flatten(),
+    );
+    found
+        .lines
+        .iter()
+        .chain(&found.doubles)
+        .for_each(|line| check.say(line.clone()));
+    match keep {
+        Some(keep) if !found.doubles.is_empty() && !found.holders.contains(&keep) => {
+            check.refuse([format!("{keep} has none of the keys that are on two nodes")]);
+        }
+        _ if found.doubles.is_empty() => {}
+        Some(keep) => check.say(format!("Of these keys, the copies on {keep} stay; the others are deleted.")),
+        None => check.say(format!(
+            "Their slots stay open until one copy of each is deleted, or: cfgserver redis-cluster close {name} --keep HOST:PORT"
+        )),
+    }
+    // Work that waits for these slots goes on afterwards.
+    let mut work = work
+        .cloned()
+        .unwrap_or_else(|| SlotWork::new(SlotGoal::Close, scene.times.log));
+    work.batch = Some(SlotBatch {
+        slots,
+        keep,
+        at: scene.times.log,
+        ..SlotBatch::default()
+    });
+    check.work.begin(work);
+}
+
+pub(crate) fn reshard(check: &mut Check<'_>, by: Measure, found: &SlotFindings) {
+    let (scene, picture) = (check.scene, check.scene.picture);
+    check.refuse_if_busy();
+    check.refuse(scene.incomplete());
+    if picture.open_ms >= LEFT_OPEN_MS {
+        let (slots, name) = (&picture.open, &scene.cluster.name);
+        check.refuse([format!("slots {slots} are open: cfgserver redis-cluster close {name}")]);
+    }
+    if found.fault.is_some() {
+        return check.refuse(found.fault.clone());
+    }
+    let goal = SlotGoal::Even(by);
+    let planned = plan_slots(scene, goal, &found.sizes);
+    planned.lines.into_iter().for_each(|line| check.say(line));
+    check.refuse(planned.refused);
+    if !planned.plan.is_empty() {
+        check.work.begin(SlotWork {
+            plan: planned.plan,
+            rounds: 1,
+            ..SlotWork::new(goal, scene.times.log)
+        });
+    }
+}

@@ -1,0 +1,320 @@
+//! The steps of one slot, the choice of slots, the plans, and the steps of the work. `h2` is host 2, and `#4` the id of node 4.
+
+use cfgserver_model::{
+    ClusterShape, Lineage, Loaded, Measure, Migration, Role, ServerRelease, SlotGoal, SlotSize, SlotSizes, SlotWork,
+    Slots, Timestamp,
+};
+
+use super::level::{AIM_PERCENT, Owners};
+use super::{SlotAt, SlotJob, SlotStep, SlotWish, adopt, next_slot_step, plan_slots};
+use crate::testing::{Bench, Case, check};
+use crate::{Next, next_step};
+
+/// Nodes 0, 1 and 2 in a word each: the owner that it names, `<` if it imports, `>N` if it migrates, `h` if it hides keys, and a `k` for each key.
+fn slot(text: &str) -> Vec<SlotAt> {
+    let digit = |text: &str| text.chars().next()?.to_digit(10).map(|digit| digit as usize);
+    let node = |(epoch, word): (u64, &str)| SlotAt {
+        owner: digit(word),
+        imports: word.contains('<'),
+        migrates: word.split_once('>').map(|(_, to)| digit(to)),
+        sends_to: word.split_once('>').and_then(|(_, to)| digit(to)),
+        hides_keys: word.contains('h'),
+        keys: word.matches('k').count() as u64,
+        epoch,
+    };
+    (1..).zip(text.split(' ')).map(node).collect()
+}
+
+#[test]
+#[rustfmt::skip]
+fn the_next_step_of_a_slot_follows_from_what_the_primaries_say() {
+    let closes = SlotWish::default();
+    let ends = SlotWish { to: Some(1), ..closes };
+    let moves = SlotWish { opens_at: Some(0), ..ends };
+    let back = SlotWish { turns_back: true, ..ends };
+    for (name, wish, nodes, expected) in [
+        ("it is opened", moves, "0k 0 0", "Mark([(1, Importing(0))])"),
+        ("then at the owner", moves, "0k 0< 0", "Mark([(0, Migrating(1))])"),
+        ("keys move", moves, "0>1k 0<k 0", "Carry { from: 0, to: 1 }"),
+        ("none is left", moves, "0>1 0<k 0", "Take([(1, Importing(0)), (1, Node(1))])"),
+        ("the others are told", moves, "0>1 1k 0", "Tell([(0, Node(1)), (2, Node(1))])"),
+        ("it has arrived", moves, "1 1k 1", "Closed(1)"),
+        ("it is not where the plan saw it", moves, "2 2 2k", "Closed(2)"),
+        ("another program sends it elsewhere", moves, "0>2k 0 0<", "Carry { from: 0, to: 2 }"),
+        ("cancelled before it is open", ends, "0k 0< 0", "Tell([(1, Stable)])"),
+        ("cancelled when keys may arrive", ends, "0>1k 0< 0", "Carry { from: 0, to: 1 }"),
+        ("the owner has failed over", ends, "0k ?<k 0", "Mark([(1, Node(0)), (1, Importing(0))])"),
+        ("the taker has failed over", ends, "0>?k 0k 0", "Mark([(1, Importing(0))])"),
+        ("both have", ends, "0k 0k 0", "Mark([(1, Importing(0))])"),
+        ("keys come back", back, "0>1k 0<k 0", "Mark([(0, Stable)])"),
+        ("and then", back, "0k 0<k 0", "Carry { from: 1, to: 0 }"),
+        ("one whose keys have all left goes on", back, "0>1 0<k 0", "Take([(1, Importing(0)), (1, Node(1))])"),
+        ("only the owner has a mark", closes, "0>1k 0 0", "Mark([(0, Stable)])"),
+        ("its keys are hidden at the taker", closes, "0>1k 0k 0", "Mark([(1, Importing(0))])"),
+        ("the taker would not count them", closes, "0>1k 0h 0", "Mark([(1, Importing(0))])"),
+        ("each names the other", closes, "1 0<k 0", "Take([(1, Importing(0)), (1, Node(1))])"),
+        ("a third node has keys", closes, "1 1k 1k", "Mark([(2, Stable), (2, Importing(1))])"),
+        ("two owners: the lower epoch gives", closes, "0k 1k 0", "Mark([(0, Migrating(1))])"),
+        ("its keys move before it gives up", closes, "0>1k 1k 0", "Carry { from: 0, to: 1 }"),
+        ("no node is named", closes, "? ? ?", "Lost"),
+    ] {
+        assert_eq!(format!("{:?}", next_slot_step(&slot(nodes), wish)), expected, "{name}");
+    }
+}
+
+/// Every state of three nodes with up to one key each.
+#[test]
+fn no_node_takes_a_slot_of_which_its_owner_has_keys() {
+    let words = ["0", "1", "2"]
+        .map(|owner| ["", "<", ">0", ">1", ">2"].map(|mark| ["", "k"].map(|keys| format!("{owner}{mark}{keys}"))));
+    let words = words.as_flattened().as_flattened();
+    for number in 0..words.len().pow(3) {
+        let text = [1, words.len(), words.len().pow(2)]
+            .map(|unit| words[number / unit % words.len()].as_str())
+            .join(" ");
+        let nodes = slot(&text);
+        if let SlotStep::Take(_) = next_slot_step(&nodes, SlotWish::default()) {
+            let loses_keys = |(at, node): (usize, &SlotAt)| node.owner == Some(at) && node.keys > 0;
+            assert!(!nodes.iter().enumerate().any(loses_keys), "{text}");
+        }
+    }
+}
+
+#[test]
+fn shards_become_even_by_about_the_fewest_bytes() {
+    let mut chance = 1_u64;
+    let mut draw = |below: u64| {
+        chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (chance >> 33) % below
+    };
+    for _ in 0..50 {
+        let (shards, new, leaving) = (2 + draw(5) as usize, draw(3) as usize, draw(2) as usize);
+        let scales = Vec::from_iter((0..shards).map(|_| 1 + draw(4)));
+        let before = Vec::from_iter((0..2_000).map(|slot| Some(slot * shards / 2_000)));
+        let weights = Vec::from_iter(before.iter().flatten().map(|shard| 1 + draw(1_000) * scales[*shard]));
+        let mut owners = Owners {
+            of_slot: before.clone(),
+            leaves: (0..shards + new).map(|shard| shard < leaving).collect(),
+        };
+        let (totals, all) = (owners.totals(&weights), weights.iter().sum::<u64>());
+        owners.level(&weights, &Vec::from_iter(0..2_000), AIM_PERCENT);
+        assert!(owners.is_even(&weights) && owners.totals(&weights)[..leaving].iter().all(|total| *total == 0));
+        // Making all exactly equal would take this.
+        let mean = all / (shards + new - leaving) as u64;
+        let equal: u64 = totals[leaving..].iter().map(|total| mean.saturating_sub(*total)).sum();
+        let moved = (0..2_000).filter(|slot| before[*slot] != owners.of_slot[*slot]);
+        assert!(moved.map(|slot| weights[slot]).sum::<u64>() <= equal + all / 100);
+    }
+}
+
+/// Each slot has one key of 1 KiB, and those of shard 1 have three.
+fn sizes() -> SlotSizes {
+    let size = |keys| SlotSize {
+        keys,
+        bytes: keys << 10,
+        largest_key: 1 << 10,
+        cpu_us: None,
+    };
+    (0..Slots::COUNT)
+        .map(|slot| (slot, size(if slot < 5_000 { 3 } else { 1 })))
+        .collect()
+}
+
+fn shape(bench: &mut Bench, shards: u16, replicas: u16) {
+    let (shards, replicas) = (Some(shards), Some(replicas));
+    bench.configure(|config| config.shape = ClusterShape { shards, replicas });
+}
+
+fn release(bench: &mut Bench, release: &ServerRelease) {
+    (1..=8).for_each(|node| bench.facts(node).release = release.clone());
+}
+
+fn goal(bench: &Bench) -> SlotGoal {
+    let has_shape = bench.cluster().config.shape.shards.is_some();
+    if has_shape {
+        SlotGoal::Shape
+    } else {
+        SlotGoal::Even(Measure::Memory)
+    }
+}
+
+#[rustfmt::skip]
+const PLANS: &[Case] = &[
+    ("a resharding", |_| {}, "memory    fullest shard 14.6 MiB, emptiest 4.8 MiB; then 9.0 MiB and 8.3 MiB; slots     19.. move with 5.6 MiB in 2 steps: about .., key by key;.."),
+    ("atomic", |b| release(b, &ServerRelease::valkey("9.0.1")), "..atomically; writes to them wait up to 0.2 s, 2 times"),
+    ("a module of Valkey", |b| { release(b, &ServerRelease::valkey("9.0.1")); b.facts(2).has_module_against_atomic = true }, "..1 atomically and the others key by key;.."),
+    ("a module of Redis", |b| { release(b, &ServerRelease::redis("8.4.0")); b.facts(2).has_module_against_atomic = true }, "..2 times"),
+    ("too little memory", |b| b.facts(2).memory.limit = 4 << 20, "refused: h2:7002 has 3.0 MiB of its maxmemory free.."),
+    ("an older release", |b| b.facts(2).release = ServerRelease::redis("6.2.6"), "refused: h2:7002 runs Redis 6.2.6, and cannot take keys.."),
+    ("the shape that it has", |b| shape(b, 3, 1), ""),
+    ("one more shard", |b| shape(b, 4, 1), "new       h4:7008 with h3:7007; memory .."),
+    ("a node that was added by hand", |b| { shape(b, 4, 1); b.meet(7) }, "new       h3:7007 with h4:7008; .."),
+    ("too few spares", |b| shape(b, 5, 1), "refused: it takes 4 spares, and no host gets two copies of a shard; there are 2 on 2 hosts: add some to spares"),
+    ("an unfit spare", |b| { shape(b, 4, 1); b.facts(7).keys = 1 }, "refused: it takes 2 spares..; h3:7007 has 1 key: .."),
+    ("the emptiest shard leaves", |b| shape(b, 2, 1), "leaving   h2:7002, h3:7005: emptied, and spares afterwards; mind .."),
+    ("no replicas", |b| shape(b, 3, 0), "leaving   h2:7004, h3:7005, h1:7006: emptied, and spares afterwards"),
+];
+
+#[test]
+fn a_plan_shows_its_cost_or_what_speaks_against_it() {
+    check(PLANS, |bench| {
+        let planned = plan_slots(&bench.scene(), goal(bench), &sizes());
+        match planned.refused.first() {
+            Some(why) => format!("refused: {why}"),
+            None => planned.lines.join("; "),
+        }
+    });
+}
+
+#[test]
+fn a_big_key_moves_only_atomically() {
+    let cases: &[Case] = &[
+        ("key by key", |_| {}, "stays"),
+        ("atomic", |b| release(b, &ServerRelease::redis("8.4.0")), "moves"),
+    ];
+    check(cases, |bench| {
+        let mut sizes = sizes();
+        sizes.get_mut(&4_999).unwrap().largest_key = 1 << 30;
+        let moves = plan_slots(&bench.scene(), goal(bench), &sizes).plan.moves;
+        let fate = if moves.iter().any(|one| one.slots.contains(4_999)) {
+            "moves"
+        } else {
+            "stays"
+        };
+        fate.to_owned()
+    });
+}
+
+/// Takes the next step as far as the record goes, and returns it in words.
+fn step(bench: &mut Bench) -> String {
+    bench.look();
+    let step = match next_step(&bench.scene(), true) {
+        Next::Rest => return "rest".to_owned(),
+        Next::Wait(why) | Next::Await(why) => return format!("wait: {why}"),
+        Next::Step(step) => step,
+    };
+    let (work, mut words) = match step.job.map(|job| *job) {
+        Some(SlotJob::Plan) => (
+            adopt(&bench.scene(), plan_slots(&bench.scene(), goal(bench), &sizes())),
+            "plan".to_owned(),
+        ),
+        Some(SlotJob::Begin(batch)) => {
+            let words = format!("begin {}", batch.slots.count());
+            (bench.scene().work_with(|work| work.batch = Some(batch)), words)
+        }
+        Some(SlotJob::GoOn) => return "keys".to_owned(),
+        None => (
+            step.work.map_or_else(|| bench.scene().work(), |work| *work),
+            "record".to_owned(),
+        ),
+    };
+    words.extend(work.halted.as_ref().map(|halted| format!(": {halted}")));
+    words.extend(
+        step.orders
+            .iter()
+            .map(|order| format!("; {} {}", order.address.port - 7_000, order.kind)),
+    );
+    bench.put_work(work);
+    words
+}
+
+/// The work begins, and takes so many steps.
+fn work(bench: &mut Bench, steps: usize) {
+    let mut work = bench.cluster().work.clone();
+    work.begin(SlotWork::new(goal(bench), Timestamp(0)));
+    bench.put_work(work);
+    (0..steps).for_each(|_| _ = step(bench));
+}
+
+fn cancel(bench: &mut Bench) {
+    let mut work = bench.cluster().work.clone();
+    work.cancel();
+    bench.put_work(work);
+}
+
+/// Redis 8.4 has begun to import at node 2.
+fn importing(bench: &mut Bench, has_failed: bool) {
+    release(bench, &ServerRelease::redis("8.4.0"));
+    work(bench, 3);
+    let batch = bench.cluster().work.slots.as_ref().unwrap().batch.clone().unwrap();
+    bench.answers(2).migrations = vec![Migration {
+        slots: batch.slots,
+        is_running: true,
+        is_led_here: true,
+        has_failed,
+        fault: "buffer is full".to_owned(),
+    }];
+}
+
+fn come_back_alone(bench: &mut Bench) {
+    bench.revive(1);
+    bench.tell_all(1, |line| line.primary = None);
+    (bench.facts(1).role, bench.facts(1).keys) = (Role::Primary, 0);
+}
+
+/// Node 1 dies while slots move, and comes back with the keys of a snapshot. Its successor took over at offset 100 of history `last`.
+fn come_back_with(bench: &mut Bench, history: &str, offset: u64) {
+    bench.promote(4, 1);
+    bench.kill(1);
+    work(bench, 1);
+    cancel(bench);
+    step(bench);
+    come_back_alone(bench);
+    for (node, history, offset) in [(1, history, offset), (4, "last", 100)] {
+        let (replid, replid2) = (format!("of{node}").into(), Some(history.into()));
+        let facts = bench.facts(node);
+        (facts.lineage, facts.second_offset) = (Some(Lineage { replid, replid2 }), offset);
+    }
+    (bench.facts(1).keys, bench.facts(1).loaded) = (7, Loaded::Snapshot(20));
+}
+
+fn fail_thrice(bench: &mut Bench) {
+    importing(bench, true);
+    bench.answers(2).migrations[0].is_running = false;
+    for _ in 0..3 {
+        bench.pass(5_000);
+        step(bench);
+    }
+}
+
+#[rustfmt::skip]
+const STEPS: &[Case] = &[
+    ("a plan is first", |b| work(b, 0), "plan"),
+    ("then slots", |b| work(b, 1), "begin .."),
+    ("then their keys", |b| work(b, 2), "keys"),
+    ("another program has opened a slot", |b| { work(b, 1); b.open(3, 7) }, "wait: another program has opened slots 7.."),
+    ("it may open the next one", |b| { work(b, 1); b.open(3, 7); b.look(); b.answers(3).view.marks.clear() }, "wait: another program moves slots"),
+    ("a replica is not in sync", |b| { work(b, 1); b.facts(5).primary_link_up = false }, "wait: h3:7005, a replica of h2:7002, is not in sync"),
+    ("one that is down is not waited for", |b| { work(b, 1); b.kill(5); step(b); }, "begin .."),
+    ("a drain goes first", |b| { work(b, 1); b.drain(3) }, "record; 6 CLUSTER FAILOVER"),
+    ("but not before slots that are open", |b| { work(b, 2); b.drain(3) }, "keys"),
+    ("any primary is silent", |b| { work(b, 2); b.cut(3) }, "wait: h3:7003, the primary of shard 3, does not answer"),
+    ("the giver is dead", |b| { work(b, 2); b.kill(1); step(b); }, "record; 4 CLIENT PAUSE 3000 WRITE"),
+    ("only the leader misses it", |b| { work(b, 2); b.cut(1) }, "wait: h1:7001, .."),
+    ("it has not heard of its successor", |b| { work(b, 2); let own = b.answers(1).view.own.clone(); b.promote(4, 1); b.look(); b.answers(1).view.own = own }, "wait: h1:7001 has not heard of its successor yet"),
+    ("cancelled between two batches", |b| { work(b, 1); cancel(b) }, "record: the resharding by memory was cancelled"),
+    ("cancelled with open slots", |b| { work(b, 2); cancel(b) }, "keys"),
+    ("Redis imports", |b| { release(b, &ServerRelease::redis("8.4.0")); work(b, 2) }, "record; 2 CLUSTER MIGRATION IMPORT .."),
+    ("Valkey exports", |b| { release(b, &ServerRelease::valkey("9.0.0")); work(b, 2) }, "record; 1 CLUSTER MIGRATESLOTS SLOTSRANGE .. NODE #2"),
+    ("the migration runs", |b| importing(b, false), "wait: slots .. are copied"),
+    ("it is cancelled", |b| { importing(b, false); cancel(b) }, "record; 2 CLUSTER MIGRATION CANCEL ALL"),
+    ("Redis would try for ever", |b| importing(b, true), "record; 2 CLUSTER MIGRATION CANCEL ALL"),
+    ("three tries have failed", fail_thrice, "record: the resharding by memory was given up: .. in 3 tries: buffer is full"),
+    ("new nodes meet", |b| { shape(b, 4, 1); work(b, 1) }, "record; 8 CLUSTER MEET h1 7001; 7 CLUSTER MEET h1 7001"),
+    ("a spare is gone: another plan", |b| { shape(b, 4, 1); work(b, 1); b.cut(7); (0..2).for_each(|_| _ = step(b)) }, "record: .. was given up: it takes 2 spares.."),
+    ("new nodes leave again after a cancel", |b| { shape(b, 4, 1); work(b, 1); b.meet(8); cancel(b); step(b); }, "record: .. was cancelled; 8 CLUSTER RESET HARD"),
+    ("replicas that are too many", |b| { shape(b, 3, 0); work(b, 2) }, "record; 4 CLUSTER RESET HARD"),
+    ("a former primary is back without a role", |b| { b.promote(4, 1); b.kill(1); work(b, 1); cancel(b); step(b); come_back_alone(b) }, "record..; 1 CLUSTER REPLICATE #4"),
+    ("with keys that its successor had", |b| come_back_with(b, "last", 100), "record..; 1 FLUSHALL"),
+    ("with keys of an earlier history", |b| come_back_with(b, "earlier", 900), "record..; 1 FLUSHALL"),
+    ("with keys that its successor never had", |b| come_back_with(b, "last", 101), "rest"),
+    ("with keys of an append-only file", |b| { come_back_with(b, "earlier", 1); b.facts(1).loaded = Loaded::Unknown }, "rest"),
+    ("it only hung", |b| { come_back_with(b, "earlier", 1); b.facts(1).lineage.as_mut().unwrap().replid = "last".into() }, "rest"),
+    ("its successor was restarted", |b| { come_back_with(b, "earlier", 1); b.facts(4).lineage = None }, "rest"),
+    ("nothing is left", |b| { shape(b, 3, 1); work(b, 1) }, "rest"),
+];
+
+#[test]
+fn work_on_slots_takes_one_step_after_the_other() {
+    check(STEPS, step);
+}

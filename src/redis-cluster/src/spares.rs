@@ -1,0 +1,108 @@
+//! Which spare may join a shard, and which one is the best.
+
+use std::net::IpAddr;
+
+use cfgserver_failover::planner::hindrance;
+use cfgserver_model::text::{count, data_size};
+use cfgserver_model::{Address, ClusterNodeId, NodeAnswers, Role, ShardNumber};
+use cfgserver_state::Zones;
+
+use super::ClusterScene;
+
+/// Why an instance is no spare for a shard; without a shard, for any.
+pub fn spare_fault(scene: &ClusterScene<'_>, address: Address, shard: Option<ShardNumber>) -> Option<String> {
+    let answers = match scene.picture.outside.get(&address) {
+        None => return Some("was not asked yet".to_owned()),
+        Some(Err(why)) => return Some(why.to_string()),
+        Some(Ok(answers)) => answers,
+    };
+    let (facts, view) = (&answers.facts, &answers.view);
+    if let Some(group) = scene.state.group_at(address) {
+        return Some(format!("belongs to group {}", group.name));
+    }
+    // One that had other data could be promoted with that before its first copy is complete.
+    if facts.keys > 0 || facts.loading {
+        return Some(format!("has {}", count(facts.keys, "key")));
+    }
+    if !view.own.slots.is_empty() {
+        return Some(format!("has {}", count(view.own.slots.count(), "slot")));
+    }
+    if !view.others.is_empty() || facts.role == Role::Replica {
+        return Some(format!("knows {}", count(view.others.len() as u64, "other node")));
+    }
+    if scene.cluster.work.is_retired(&view.id) {
+        return Some("was replaced under its present id: CLUSTER RESET HARD there".to_owned());
+    }
+    if let Some(why) = scene.picture.unadmitted.get(&address) {
+        return Some(format!("cannot join: {why}"));
+    }
+    match shard {
+        Some(shard) => unfit_for(scene, answers, shard),
+        None => {
+            let mut faults = scene
+                .picture
+                .shards
+                .keys()
+                .map(|shard| unfit_for(scene, answers, *shard));
+            faults
+                .try_fold(String::new(), |_, fault| fault)
+                .filter(|why| !why.is_empty())
+        }
+    }
+}
+
+/// Why an empty instance could not hold the data of a shard.
+fn unfit_for(scene: &ClusterScene<'_>, spare: &NodeAnswers, shard: ShardNumber) -> Option<String> {
+    let (_, primary) = scene.picture.primary(shard)?;
+    let (facts, of_primary) = (&spare.facts, primary.facts()?);
+    if !facts.release.can_follow(&of_primary.release) {
+        let (own, its) = (&facts.release, &of_primary.release);
+        return Some(format!(
+            "runs {own}, which is older than {its} of {}, or cannot load its data",
+            primary.address
+        ));
+    }
+    let data = of_primary.memory.used.saturating_sub(of_primary.memory.uncounted);
+    if facts.memory.limit > 0 && facts.memory.limit < data {
+        let (limit, data) = (data_size(facts.memory.limit), data_size(data));
+        return Some(format!(
+            "has a maxmemory of {limit}, and {} has {data} of data",
+            primary.address
+        ));
+    }
+    let hindered = hindrance(facts, Some(of_primary)).filter(|found| found.is_certain());
+    hindered.map(|hindered| hindered.to_string())
+}
+
+/// The spare that replaces `old`: in a zone without a copy if there is one, and never on the host of the primary. The error has the
+/// reason of each spare.
+pub fn choose_spare(scene: &ClusterScene<'_>, shard: ShardNumber, old: &ClusterNodeId) -> Result<Address, String> {
+    let (picture, zones) = (scene.picture, Zones::of(scene.state));
+    let stays = picture.primary(shard).into_iter().chain(picture.replicas(shard));
+    let stays = stays.filter(|(id, node)| *id != old && node.is_up());
+    let hosts: Vec<IpAddr> = stays.map(|(_, node)| node.address.ip).collect();
+    let (mut fit, mut faults) = (Vec::new(), Vec::new());
+    for address in scene.cluster.spares() {
+        let placed_badly = || match address.ip {
+            _ if scene.is_drained(address) => Some("stands on a drained host".to_owned()),
+            _ if scene.cluster.work.joining().any(|other| other == address) => Some("becomes a new node".to_owned()),
+            ip if hosts.first() == Some(&ip) => Some("stands on the host of the primary".to_owned()),
+            _ => None,
+        };
+        match spare_fault(scene, address, Some(shard)).or_else(placed_badly) {
+            Some(why) => faults.push(format!("{address} {why}")),
+            None => fit.push(address),
+        }
+    }
+    let best = fit.into_iter().min_by_key(|address| {
+        let shares_zone = hosts.iter().any(|host| zones.of_ip(*host) == zones.of_ip(address.ip));
+        (shares_zone, hosts.contains(&address.ip))
+    });
+    best.ok_or_else(|| match faults.is_empty() {
+        true => format!(
+            "there is no spare: add one to spares in [redis-clusters.{}]",
+            scene.cluster.name
+        ),
+        false => format!("no spare fits: {}", faults.join("; ")),
+    })
+}

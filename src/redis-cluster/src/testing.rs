@@ -1,0 +1,380 @@
+//! A Redis Cluster for tests, whose answers a case changes. Node `n` listens on port `7000 + n`.
+//!
+//! ```text
+//! host       1  2  3  4
+//! shard 1    1* 4
+//! shard 2       2* 5
+//! shard 3    6     3*
+//! spares           7  8
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cfgserver_failover::detection::parse_info;
+use cfgserver_model::{
+    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, ClusterSettings, ClusterView, ClusterWork, Facts,
+    Failing, GroupId, Instant, KnownNode, NodeAnswers, NodeLine, PlannedWork, RedisCluster, RedisClusterConfig,
+    RedisClusterName, ReplaceAfter, Role, Sighting, Sightings, SlotMark, Slots, Times, Timestamp,
+};
+use cfgserver_state::{
+    AppliedFile, AppliedRedisCluster, Command, Entry, FleetChange, LEVEL, NewDrain, Outcome, PlannedWorkChange,
+    RedisClusterChange, State, apply,
+};
+
+use crate::{ClusterScene, ClusterSightings, NoAnswer, draw, known_nodes};
+
+const HOSTS: [u8; 8] = [1, 2, 3, 2, 3, 1, 3, 4];
+const SLOTS: [(u16, u16); 3] = [(0, 4_999), (5_000, 9_999), (10_000, 16_383)];
+const NODE_TIMEOUT_MS: Age = 2_000;
+pub const REPLACE_AFTER_MS: Age = 60_000;
+
+/// Its name, what happens to the healthy Redis Cluster, and the result in words.
+pub type Case = (&'static str, fn(&mut Bench), &'static str);
+
+/// Runs all cases, and names all that fail. `..` in the words stands for any text.
+pub fn check(cases: &[Case], result: impl Fn(&mut Bench) -> String) {
+    let mut failed = Vec::new();
+    for (name, change, expected) in cases {
+        let mut bench = Bench::new();
+        change(&mut bench);
+        bench.look();
+        let found = result(&mut bench).replace("10.1.0.", "h").replace(&"0".repeat(39), "#");
+        if !fits(&found, expected) {
+            failed.push(format!("{name}:\n  expected {expected}\n  found    {found}"));
+        }
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+}
+
+fn fits(text: &str, pattern: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once("..") else {
+        return text == pattern;
+    };
+    text.strip_prefix(first)
+        .is_some_and(|text| (0..=text.len()).any(|from| text.get(from..).is_some_and(|end| fits(end, rest))))
+}
+
+pub fn id(node: u8) -> ClusterNodeId {
+    ClusterNodeId::new(&format!("{node:040}")).unwrap()
+}
+
+pub fn host(number: u8) -> IpAddr {
+    IpAddr::from([10, 1, 0, number])
+}
+
+pub fn at(node: u8) -> Address {
+    Address::new(host(HOSTS[usize::from(node) - 1]), 7_000 + u16::from(node)).unwrap()
+}
+
+fn name() -> RedisClusterName {
+    RedisClusterName::new("carts").unwrap()
+}
+
+pub struct Bench {
+    pub state: State,
+    pub picture: ClusterPicture,
+    /// What each node answers, and where.
+    answers: BTreeMap<u8, (Address, NodeAnswers)>,
+    faults: BTreeMap<u8, NoAnswer>,
+    sightings: ClusterSightings,
+    now: u64,
+}
+
+fn line(node: u8) -> NodeLine {
+    NodeLine {
+        address: Some(at(node)),
+        primary: (4..=6).contains(&node).then(|| id(node - 3)),
+        epoch: u64::from((node - 1) % 3 + 1),
+        slots: SLOTS.get(usize::from(node) - 1).copied().into_iter().collect(),
+        ..NodeLine::default()
+    }
+}
+
+fn answers(node: u8) -> NodeAnswers {
+    let (own, is_member) = (line(node), node <= 6);
+    let role = match own.primary.is_some().then(|| at(node - 3)) {
+        Some(Address { ip, port }) => format!("slave\nmaster_host:{ip}\nmaster_port:{port}\nmaster_link_status:up"),
+        None => "master".to_owned(),
+    };
+    let info = format!(
+        "run_id:run{node}\nredis_version:7.0.15\ncluster_enabled:1\nmaster_replid:id{}\nmaster_repl_offset:100\n\
+         slave_repl_offset:100\nused_memory:1000000\ndb0:keys={}\nrole:{role}\n",
+        own.epoch,
+        u8::from(is_member),
+    );
+    let others = (1..=6).filter(|other| is_member && *other != node);
+    NodeAnswers {
+        at: Instant(0),
+        facts: Arc::new(parse_info(info.replace('\n', "\r\n").as_bytes()).unwrap()),
+        info: ClusterInfo {
+            is_ok: true,
+            current_epoch: 3,
+            own_epoch: own.epoch,
+            ..ClusterInfo::default()
+        },
+        view: ClusterView {
+            id: id(node),
+            own,
+            others: others.map(|other| (id(other), line(other))).collect(),
+            marks: BTreeMap::new(),
+            has_handshake: false,
+        },
+        settings: ClusterSettings {
+            node_timeout_ms: Some(NODE_TIMEOUT_MS),
+            ..ClusterSettings::default()
+        },
+        replica_ages: None,
+        migrates: false,
+        migrations: Vec::new(),
+    }
+}
+
+impl Bench {
+    #[allow(clippy::new_without_default)]
+    pub fn new() -> Self {
+        let mut bench = Self {
+            state: State::default(),
+            picture: ClusterPicture::default(),
+            answers: (1..=8).map(|node| (node, (at(node), answers(node)))).collect(),
+            faults: BTreeMap::new(),
+            sightings: ClusterSightings::default(),
+            now: 3_600_000,
+        };
+        bench.commit(Command::Raise { level: LEVEL });
+        bench.switch(PlannedWork::On);
+        let seed = KnownNode {
+            address: at(1),
+            shard: None,
+            is_primary: false,
+            run_id: None,
+        };
+        let applied = AppliedRedisCluster {
+            on: 0,
+            config: Some(RedisClusterConfig {
+                seeds: vec![at(1).to_string()],
+                spares: vec![at(7), at(8)],
+                replace_after: ReplaceAfter::Ms(REPLACE_AFTER_MS),
+                ..RedisClusterConfig::default()
+            }),
+            nodes: Some(BTreeMap::from([(id(1), seed)])),
+            begins: None,
+        };
+        bench.apply(applied);
+        bench.look();
+        bench
+    }
+
+    pub fn commit(&mut self, command: Command) {
+        let applied = apply(&mut self.state, &Entry::new(command, Timestamp(self.now)));
+        assert!(matches!(applied.outcome, Outcome::Done { .. }), "{:?}", applied.outcome);
+    }
+
+    fn apply(&mut self, applied: AppliedRedisCluster) {
+        let change = Box::new(FleetChange {
+            redis_clusters: BTreeMap::from([(name(), applied)]),
+            ..FleetChange::default()
+        });
+        self.commit(Command::ApplyFleet { change });
+    }
+
+    pub fn configure(&mut self, change: impl FnOnce(&mut RedisClusterConfig)) {
+        let (on, mut config) = (self.cluster().changed, self.cluster().config.clone());
+        change(&mut config);
+        let (config, nodes) = (Some(config), None);
+        self.apply(AppliedRedisCluster {
+            on,
+            config,
+            nodes,
+            begins: None,
+        });
+    }
+
+    /// Puts these hosts into one zone, and the others into another one.
+    pub fn zone(&mut self, hosts: &[u8]) {
+        let prefixes = |is_in: bool| {
+            let members = (1..=4).filter(|number| hosts.contains(number) == is_in);
+            members.map(|number| format!("{}/32", host(number))).collect()
+        };
+        let file = AppliedFile {
+            zones: BTreeMap::from([("a".to_owned(), prefixes(true)), ("b".to_owned(), prefixes(false))]),
+            ..AppliedFile::default()
+        };
+        let change = Box::new(FleetChange {
+            file: Some(file),
+            ..FleetChange::default()
+        });
+        self.commit(Command::ApplyFleet { change });
+    }
+
+    pub fn switch(&mut self, to: PlannedWork) {
+        let change = PlannedWorkChange::Switch(to);
+        self.commit(Command::Planned { change });
+    }
+
+    pub fn drain(&mut self, number: u8) {
+        let change = PlannedWorkChange::Drain(Box::new(NewDrain {
+            hosts: BTreeSet::from([host(number)]),
+            until: Timestamp(self.now + 3_600_000),
+            reason: "".into(),
+            partly: true,
+            write_loss: false,
+            ignored_proxies: BTreeSet::new(),
+            copies: BTreeMap::new(),
+        }));
+        self.commit(Command::Planned { change });
+    }
+
+    pub fn put_work(&mut self, work: ClusterWork) {
+        let (on, work) = (self.cluster().version, Box::new(work));
+        let (name, change) = (name(), RedisClusterChange::Work { on, work });
+        self.commit(Command::RedisCluster { name, change });
+    }
+
+    pub fn cluster(&self) -> &RedisCluster {
+        self.state.redis_cluster("carts").unwrap()
+    }
+
+    pub fn scene(&self) -> ClusterScene<'_> {
+        ClusterScene {
+            state: &self.state,
+            cluster: self.cluster(),
+            picture: &self.picture,
+            times: Times::both(Timestamp(self.now)),
+        }
+    }
+
+    /// Asks all nodes, draws the picture, and puts its nodes on record.
+    pub fn look(&mut self) {
+        let (at, cluster) = (Instant(self.now), self.cluster().clone());
+        for (node, (address, answers)) in &self.answers {
+            let answers = NodeAnswers { at, ..answers.clone() };
+            let result = self.faults.get(node).cloned().map_or(Ok(answers), Err);
+            self.sightings.put(*address, result);
+        }
+        let addresses = self.answers.values().map(|(address, _)| *address);
+        self.sightings.keep_addresses(&addresses.collect());
+        self.picture = draw(&cluster, &mut self.sightings, at);
+        let (on, nodes) = (cluster.version, known_nodes(&cluster, &self.picture));
+        let (name, change) = (name(), RedisClusterChange::Nodes { on, nodes });
+        self.commit(Command::RedisCluster { name, change });
+    }
+
+    /// Looks before and after some time.
+    pub fn pass(&mut self, ms: Age) {
+        self.look();
+        self.now += ms;
+        self.look();
+    }
+
+    pub fn answers(&mut self, node: u8) -> &mut NodeAnswers {
+        &mut self.answers.get_mut(&node).unwrap().1
+    }
+
+    pub fn facts(&mut self, node: u8) -> &mut Facts {
+        Arc::make_mut(&mut self.answers(node).facts)
+    }
+
+    /// A node imports a slot.
+    pub fn open(&mut self, node: u8, slot: u16) {
+        self.answers(node).view.marks.insert(slot, SlotMark::Importing);
+    }
+
+    /// The line of a node in the view of another one.
+    pub fn belief(&mut self, of: u8, about: u8) -> &mut NodeLine {
+        self.answers(of).view.others.get_mut(&id(about)).unwrap()
+    }
+
+    /// Changes the line of a node in all views, its own included.
+    pub fn tell_all(&mut self, node: u8, change: impl Fn(&mut NodeLine)) {
+        change(&mut self.answers(node).view.own);
+        let views = self.answers.values_mut().map(|(_, answers)| &mut answers.view);
+        views.filter_map(|view| view.others.get_mut(&id(node))).for_each(change);
+    }
+
+    /// A node stops answering cfgserver, and its neighbours still reach it.
+    pub fn cut(&mut self, node: u8) {
+        self.faults.insert(node, NoAnswer::Missing("does not answer".into()));
+    }
+
+    pub fn refuse(&mut self, node: u8) {
+        self.faults
+            .insert(node, NoAnswer::Unreadable("asks for a login".into()));
+    }
+
+    pub fn kill(&mut self, node: u8) {
+        self.cut(node);
+        self.tell_all(node, |line| line.failing = Failing::Failed);
+    }
+
+    pub fn revive(&mut self, node: u8) {
+        self.faults.remove(&node);
+        self.tell_all(node, |line| line.failing = Failing::No);
+    }
+
+    /// A node starts again on host 9, and the others look for it where it was.
+    pub fn readdress(&mut self, node: u8) {
+        self.tell_all(node, |line| line.failing = Failing::Failed);
+        self.answers.get_mut(&node).unwrap().0.ip = host(9);
+    }
+
+    /// A spare and all nodes know each other.
+    pub fn meet(&mut self, spare: u8) {
+        let lines = self.answers(1).view.lines();
+        let lines: BTreeMap<_, _> = lines.map(|(id, line)| (id.clone(), line.clone())).collect();
+        self.answers(spare).view.others = lines;
+        for node in 1..=6 {
+            self.answers(node).view.others.insert(id(spare), line(spare));
+        }
+    }
+
+    pub fn forget(&mut self, node: u8) {
+        for (_, answers) in self.answers.values_mut() {
+            answers.view.others.remove(&id(node));
+        }
+    }
+
+    /// A node is a replica in sync.
+    pub fn follow(&mut self, node: u8, primary: u8) {
+        let (of_primary, epoch) = (self.facts(primary).clone(), self.answers(primary).view.own.epoch);
+        self.tell_all(node, |line| {
+            (line.primary, line.slots, line.epoch) = (Some(id(primary)), Slots::default(), epoch);
+        });
+        self.answers(node).info.own_epoch = epoch;
+        let facts = self.facts(node);
+        (facts.role, facts.primary, facts.primary_link_up) = (Role::Replica, Some(at(primary)), true);
+        (facts.lineage, facts.keys) = (of_primary.lineage, of_primary.keys);
+    }
+
+    /// A replica and its primary change their roles.
+    pub fn promote(&mut self, node: u8, former: u8) {
+        let (slots, epoch) = (
+            self.answers(former).view.own.slots.clone(),
+            self.answers(node).info.current_epoch + 1,
+        );
+        self.tell_all(node, |line| {
+            (line.primary, line.slots, line.epoch) = (None, slots.clone(), epoch);
+        });
+        for (_, answers) in self.answers.values_mut() {
+            answers.info.current_epoch = epoch;
+        }
+        let info = &mut self.answers(node).info;
+        (info.own_epoch, info.has_stood) = (epoch, true);
+        let facts = self.facts(node);
+        (facts.role, facts.primary) = (Role::Primary, None);
+        let lineage = facts.lineage.as_mut().unwrap();
+        lineage.replid2 = Some(std::mem::replace(&mut lineage.replid, format!("id{epoch}").into()));
+        self.follow(former, node);
+    }
+}
+
+impl Sightings for Bench {
+    fn sighting(&self, _: GroupId, _: Address) -> Option<Sighting> {
+        None
+    }
+
+    fn redis_cluster(&self, _: &RedisClusterName) -> Option<Arc<ClusterPicture>> {
+        Some(Arc::new(self.picture.clone()))
+    }
+}

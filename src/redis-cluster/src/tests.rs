@@ -1,0 +1,107 @@
+//! The picture, and the choice of spares. In the expected words `h2` is host 2, and `#4` the id of node 4.
+
+mod requests;
+mod steps;
+
+use cfgserver_model::{Failing, Presence, ServerRelease, Slots};
+
+use crate::choose_spare;
+use crate::testing::{Bench, Case, check, id};
+
+fn slots(first: u16, last: u16) -> Slots {
+    [(first, last)].into_iter().collect()
+}
+
+/// The shards with their primaries first, then what is amiss.
+fn picture(bench: &mut Bench) -> String {
+    let picture = &bench.picture;
+    let node = |id| {
+        let node = &picture.nodes[id];
+        let mark = match node.presence {
+            Presence::Up => "",
+            Presence::Silent(_) => " silent",
+            Presence::Down(_) => " down",
+            Presence::Unknown(_) => " unknown",
+        };
+        format!("{}{mark}", node.address.port - 7_000)
+    };
+    let shards = picture.shards.values().map(|shard| {
+        let nodes: Vec<String> = [&shard.primary].into_iter().chain(&shard.replicas).map(node).collect();
+        nodes.join(", ")
+    });
+    let idle = picture.nodes.iter().filter(|(_, node)| node.shard.is_none());
+    let amiss = [
+        ("uncovered", &picture.uncovered),
+        ("disputed", &picture.disputed),
+        ("open", &picture.open),
+    ];
+    let amiss = amiss.into_iter().filter(|(_, slots)| !slots.is_empty());
+    let parts = shards
+        .chain(idle.map(|(id, _)| format!("idle {}", node(id))))
+        .chain(amiss.map(|(what, slots)| format!("{what} {slots}")))
+        .chain(picture.disagreeing.iter().map(|id| format!("{} disagrees", node(id))));
+    parts.collect::<Vec<_>>().join(" | ")
+}
+
+#[rustfmt::skip]
+const PICTURES: &[Case] = &[
+    ("all is well", |_| {}, "1, 4 | 2, 5 | 3, 6"),
+    ("a shard keeps its number", |b| b.promote(4, 1), "4, 1 | 2, 5 | 3, 6"),
+    ("only cfgserver misses a node", |b| b.cut(1), "1 silent, 4 | 2, 5 | 3, 6"),
+    ("one suspicion is no death", |b| { b.cut(1); b.belief(2, 1).failing = Failing::Suspected }, "1 silent, 4 |.."),
+    ("most suspect it", |b| { b.cut(1); b.tell_all(1, |line| line.failing = Failing::Suspected) }, "1 down, 4 |.."),
+    ("a dead primary keeps its slots", |b| b.kill(1), "1 down, 4 | 2, 5 | 3, 6"),
+    ("a node refuses", |b| b.refuse(5), "1, 4 | 2, 5 unknown | 3, 6"),
+    ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "1 silent, 4 silent | 2 silent, 5 silent | 3 silent, 6 silent"),
+    ("a dead former primary stays in its shard",
+        |b| { b.promote(4, 1); b.kill(1); b.tell_all(1, |line| line.primary = None) }, "4, 1 down | 2, 5 | 3, 6"),
+    ("a former primary is back, and claims its slots",
+        |b| { b.promote(4, 1); let own = &mut b.answers(1).view.own; (own.primary, own.slots, own.epoch) = (None, slots(0, 4_999), 1) },
+        "4, 1 | 2, 5 | 3, 6 | disputed 0-4999 |.."),
+    ("slots without an owner", |b| b.tell_all(1, |line| line.slots = slots(10, 4_999)), "1, 4 | 2, 5 | 3, 6 | uncovered 0-9"),
+    ("an open slot", |b| b.open(2, 7), "1, 4 | 2, 5 | 3, 6 | open 7"),
+    ("a node names other slots", |b| b.belief(5, 1).slots = slots(0, 9), "1, 4 | 2, 5 | 3, 6 | 5 disagrees"),
+    ("a node lacks another one", |b| _ = b.answers(2).view.others.remove(&id(6)), "1, 4 | 2, 5 | 3, 6 | 2 disagrees"),
+    ("a spare has met the others", |b| b.meet(8), "1, 4 | 2, 5 | 3, 6 | idle 8"),
+    ("a replica changes its shard", |b| b.follow(4, 2), "1 | 2, 4, 5 | 3, 6"),
+    ("a node that all have forgotten is gone", |b| b.forget(4), "1 | 2, 5 | 3, 6"),
+    ("a node is known by its id", |b| b.readdress(4), "1, 4 | 2, 5 | 3, 6"),
+];
+
+#[test]
+fn the_picture_goes_by_the_answers_of_all_nodes() {
+    check(PICTURES, picture);
+}
+
+/// Node 4 is replaced. Its primary is on host 1.
+#[rustfmt::skip]
+const SPARES: &[Case] = &[
+    ("the first one", |_| {}, "h3:7007"),
+    ("a zone without a copy goes first", |b| b.zone(&[1, 3]), "h4:7008"),
+    ("any zone if there is no other", |b| { b.zone(&[1, 3]); b.cut(8) }, "h3:7007"),
+    ("the next one", |b| b.facts(7).keys = 1, "h4:7008"),
+    ("keys, and silence", |b| { b.facts(7).keys = 2; b.cut(8) }, "no spare fits: h3:7007 has 2 keys; h4:7008 does not answer"),
+    ("slots", |b| { b.answers(7).view.own.slots = slots(0, 1); b.cut(8) }, "..h3:7007 has 2 slots;.."),
+    ("other nodes", |b| { b.answers(7).view.others.insert(id(9), Default::default()); b.cut(8) }, "..h3:7007 knows 1 other node;.."),
+    ("an older release", |b| { b.facts(7).release = ServerRelease::redis("6.2.6"); b.cut(8) }, "..h3:7007 runs ..6.2.6, which is older.."),
+    ("too little memory", |b| { b.facts(7).memory.limit = 1_000; b.cut(8) }, "..h3:7007 has a maxmemory of.."),
+    ("a drained host", |b| { b.drain(4); b.cut(7) }, "..h4:7008 stands on a drained host"),
+    ("the host of the primary", |b| { b.follow(4, 3); b.cut(8) }, "..h3:7007 stands on the host of the primary;.."),
+    ("none", |b| b.configure(|config| config.spares.clear()), "there is no spare: add one to spares in [redis-clusters.carts]"),
+];
+
+#[test]
+fn a_spare_is_chosen_or_each_is_named_with_its_reason() {
+    check(SPARES, |bench| {
+        let shard = bench.picture.nodes[&id(4)].shard.unwrap();
+        choose_spare(&bench.scene(), shard, &id(4)).map_or_else(|why| why, |spare| spare.to_string())
+    });
+}
+
+#[test]
+fn redis_clusters_count_their_keys_one_after_the_other() {
+    let mut known = super::KnownClusters::default();
+    let at = |ms| cfgserver_model::Instant::default().plus(ms);
+    let turns = [0, 0, 1_000, 60_000].map(|ms| known.turn_to_count(at(ms)));
+    assert_eq!(turns, [0, 4_000, 8_000, 60_000].map(at));
+}

@@ -1,0 +1,124 @@
+//! The refusals of what operators ask for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Node, PlannedWork, ServerRelease};
+use cfgserver_state::Command;
+
+use crate::testing::{Bench, Case, at, check, id};
+use crate::{ClusterAction, SlotFindings, Witnesses, check_request};
+
+/// Puts the work on record if it is accepted, and returns the reply in words. The other nodes of cfgserver miss these primaries.
+fn ask_with(bench: &mut Bench, action: &ClusterAction, reports: &[&[u8]]) -> String {
+    bench.look();
+    let mut witnesses = Witnesses::default();
+    for (node, missing) in (2..).zip(reports) {
+        let missing = missing.iter().map(|primary| (id(*primary), 60_000));
+        witnesses.put(node, missing.collect(), bench.picture.at);
+    }
+    let (plan, work) = check_request(&bench.scene(), action, (1, &witnesses), &SlotFindings::default());
+    if !plan.refused.is_empty() {
+        return format!("refused: {}", plan.refused.join("; "));
+    }
+    bench.put_work(work);
+    format!(
+        "{}: {}",
+        if plan.changes { "ok" } else { "nothing" },
+        plan.lines.join("; ")
+    )
+}
+
+pub(super) fn ask(bench: &mut Bench, action: &ClusterAction) -> String {
+    ask_with(bench, action, &[&[1, 2], &[1, 2]])
+}
+
+fn kill_two(bench: &mut Bench) {
+    let node = |number| Node {
+        address: format!("10.0.0.{number}:26379"),
+        ..Node::default()
+    };
+    let nodes: BTreeMap<_, _> = (1..=3).map(|number| (number, node(number))).collect();
+    bench.commit(Command::Nodes { nodes });
+    bench.kill(1);
+    bench.kill(2);
+}
+
+/// Nodes 1 and 2 have been dead for two timeouts.
+pub(super) fn lose_majority(bench: &mut Bench) {
+    kill_two(bench);
+    bench.pass(4_000);
+}
+
+#[rustfmt::skip]
+const PROMOTE_4: &[Case] = &[
+    ("a replica", |_| {}, "ok: shard 1: the primary moves from h1:7001 to h2:7004;.."),
+    ("a primary", |b| b.promote(4, 1), "nothing: h2:7004 is the primary of shard 1 already"),
+    ("too soon", |b| { b.promote(4, 1); b.promote(1, 4) }, "ok: ..the move waits until 01:00:08 UTC.."),
+    ("no node", |b| b.forget(4), "refused: h2:7004 is in no shard of carts"),
+    ("other work", |b| _ = ask(b, &ClusterAction::Promote(at(5))), "refused: other work is under way in carts.."),
+    ("a newer release", |b| b.facts(4).release = ServerRelease::redis("8.8.0"), "refused: ..which h1:7001 could not follow.."),
+    ("all reasons at once", |b| { b.switch(PlannedWork::Paused); b.kill(2); b.facts(4).loading = true },
+        "refused: planned work is paused..; h2:7002, the primary of shard 2, does not answer; h2:7004 is not in sync.."),
+];
+
+#[rustfmt::skip]
+const REPLACE_1_BY_8: &[Case] = &[
+    ("a primary", |_| {}, "ok: shard 1: the primary moves to h2:7004 first; shard 1: h4:7008 (empty) copies..becomes a spare"),
+    ("a dead replica", |b| { b.promote(4, 1); b.kill(1) }, "ok: shard 1: h4:7008 (empty) copies..forget h1:7001"),
+    ("without a replica", |b| b.forget(4), "refused: h1:7001 is a primary, and cannot move: it has no replica"),
+    ("a dead primary", |b| b.kill(1), "refused: ..h1:7001 is a primary, and cannot move.."),
+    ("a spare with keys", |b| b.facts(8).keys = 1, "refused: h4:7008 has 1 key"),
+    ("a drained spare", |b| b.drain(4), "refused: h4:7008 stands on a drained host"),
+    ("an incomplete picture", |b| b.refuse(5), "refused: nothing is known of h3:7005"),
+];
+
+#[rustfmt::skip]
+const TAKEOVER: &[Case] = &[
+    ("all is well", |_| {}, "refused: 3 of 3 primaries answer: Redis elects by itself"),
+    ("one is dead", |b| b.kill(1), "refused: 2 of 3 primaries answer: Redis elects by itself"),
+    ("two are dead", lose_majority,
+        "ok: 2 of 3 primaries are dead..h2:7004 is ..behind..it takes over..node 3 of cfgserver..1 replica is promoted without a vote..Starting the dead nodes is better.."),
+    ("not for long", kill_two, "refused: primaries count as dead after twice the cluster-node-timeout.."),
+    ("neighbours reach one", |b| { lose_majority(b); b.revive(2); b.cut(2) }, "refused: ..have not given h2:7002 up: it may live"),
+    ("one has no replica", |b| { lose_majority(b); b.kill(4) }, "ok: ..no replica has its data..5000 slots stay unserved.."),
+    ("none has", |b| { lose_majority(b); b.kill(4); b.kill(5) }, "refused: too few of the dead primaries have a replica.."),
+    ("replicas that are back empty",
+        |b| { lose_majority(b); for node in [4, 5] { let facts = b.facts(node); (facts.keys, facts.primary_link_down_ms) = (0, None) } },
+        "refused: too few of the dead primaries have a replica.."),
+    ("no node answers", |b| (1..=6).for_each(|node| b.cut(node)), "refused: no node of carts answers.."),
+    ("paused", |b| { lose_majority(b); b.switch(PlannedWork::Paused) }, "refused: planned work is paused.."),
+    ("new addresses", |b| (1..=6).for_each(|node| b.readdress(node)), "ok: 6 nodes with new addresses are introduced to each other"),
+];
+
+#[test]
+fn promote_is_refused_with_all_reasons() {
+    check(PROMOTE_4, |bench| ask(bench, &ClusterAction::Promote(at(4))));
+}
+
+#[test]
+fn replace_needs_a_spare_and_a_primary_that_can_move() {
+    let (old, by) = (at(1), Some(at(8)));
+    check(REPLACE_1_BY_8, |bench| ask(bench, &ClusterAction::Replace { old, by }));
+}
+
+#[test]
+fn takeover_needs_a_lost_majority() {
+    check(TAKEOVER, |bench| {
+        ask(bench, &ClusterAction::Takeover { at: BTreeSet::new() })
+    });
+}
+
+#[test]
+fn takeover_needs_the_word_of_other_nodes_of_cfgserver() {
+    let cases: [(&[&[u8]], &str); 3] = [
+        (&[], "refused: too few nodes of cfgserver have said what they see.."),
+        (&[&[1, 2]], "ok: ..node 3 of cfgserver has not said what it sees.."),
+        (&[&[1, 2], &[1]], "refused: node 3 of cfgserver reaches h2:7002"),
+    ];
+    for (reports, expected) in cases {
+        let action = ClusterAction::Takeover { at: BTreeSet::new() };
+        check(&[("reports", lose_majority, expected)], |bench| {
+            ask_with(bench, &action, reports)
+        });
+    }
+}

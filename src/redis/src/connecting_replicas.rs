@@ -1,0 +1,86 @@
+//! Waits for the replicas that are connecting to an instance before its clients are disconnected.
+//!
+//! Until its PSYNC is answered, a replica is an ordinary client. Redis before 7.0 takes a connection that ends in this moment for
+//! a refusal of PSYNC, forgets its position, and copies all data again.
+
+use std::time::Duration;
+
+use cfgserver_failover::planner::Order;
+use cfgserver_model::resp::ClientLine;
+use cfgserver_model::{Facts, Role};
+
+use crate::link::request;
+use crate::{Answer, Link, LinkError};
+
+/// How often the connections are looked at, and how often at most: clients wait meanwhile.
+const LOOK_EVERY: Duration = Duration::from_millis(2);
+const LOOKS_MAX: usize = 20;
+
+/// Whether replicas may be connecting to an instance with this INFO when the order disconnects its clients: it closed their
+/// connections when it became a replica itself, and they connect again at once and then each second.
+pub(super) fn may_hit_replicas(order: &Order, facts: &Facts) -> bool {
+    let disconnects = matches!(
+        order,
+        Order::Follow {
+            disconnect_clients: true,
+            ..
+        }
+    );
+    disconnects && facts.role == Role::Replica && facts.release.closes_replicas()
+}
+
+/// Waits until no replica is connecting, for a moment at most.
+pub(super) async fn wait_for_replicas(link: &mut Link) -> Result<(), LinkError> {
+    for _ in 0..LOOKS_MAX {
+        link.queue_list(&request(["CLIENT", "LIST"]), is_connecting);
+        match link.answer().await? {
+            Answer::Bulk(connecting) if !connecting.is_empty() => tokio::time::sleep(LOOK_EVERY).await,
+            _ => return Ok(()),
+        }
+    }
+    Ok(())
+}
+
+/// Whether a line of CLIENT LIST can be a replica between its first request and PSYNC. A client that has just sent its first
+/// PING looks the same.
+fn is_connecting(line: &[u8]) -> bool {
+    let Ok(line) = std::str::from_utf8(line).map(ClientLine) else {
+        return false;
+    };
+    let is_young = || line.field("age").is_some_and(|age| matches!(age, "0" | "1"));
+    let is_client = line.field("flags") == Some("N");
+    is_client
+        && match line.field("cmd") {
+            Some("replconf" | "psync") => true,
+            Some("ping" | "auth") => is_young(),
+            _ => false,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_is_connecting_until_its_psync_is_answered() {
+        let line = |age: u8, flags: &str, cmd: &str| {
+            format!("id=9 addr=10.0.0.2:4711 name= age={age} idle=0 flags={flags} db=0 cmd={cmd} user=default")
+        };
+        for (age, flags, cmd, expected) in [
+            (0, "N", "ping", true),
+            (0, "N", "replconf", true),
+            (9, "N", "psync", true),
+            (9, "N", "ping", false),
+            (0, "N", "get", false),
+            (0, "S", "psync", false),
+            (0, "M", "NULL", false),
+        ] {
+            assert_eq!(
+                is_connecting(line(age, flags, cmd).as_bytes()),
+                expected,
+                "{age} {flags} {cmd}"
+            );
+        }
+        assert!(!is_connecting(b"\xff"));
+    }
+}

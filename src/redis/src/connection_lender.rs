@@ -1,0 +1,65 @@
+//! Lends connections of the probe to orders. An instance that has reached `maxclients` accepts no new connection, and
+//! without this it could not be failed over; but the probe is already connected.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use cfgserver_io::lock;
+use cfgserver_model::Address;
+use tokio::sync::{Notify, OwnedMutexGuard, oneshot};
+
+use crate::Link;
+
+/// Exclusive access to a connection. Dropping it returns the connection to its owner.
+pub type HeldLink = OwnedMutexGuard<Link>;
+
+/// Wraps a connection that has no other user.
+pub async fn hold(link: Link) -> HeldLink {
+    Arc::new(tokio::sync::Mutex::new(link)).lock_owned().await
+}
+
+/// Passes connections from the probe to orders that need one.
+#[derive(Default)]
+pub struct ConnectionLender {
+    wanted: Mutex<BTreeMap<Address, oneshot::Sender<HeldLink>>>,
+    asked: Notify,
+}
+
+impl ConnectionLender {
+    /// Borrows a connection to an instance. `None` when none was lent within `limit`.
+    pub async fn borrow(&self, address: Address, limit: Duration) -> Option<HeldLink> {
+        let (lender, lent) = oneshot::channel();
+        self.wanted().insert(address, lender);
+        self.asked.notify_one();
+        tokio::time::timeout(limit, lent).await.ok()?.ok()
+    }
+
+    /// Resolves when orders wait for connections. Returns the addresses of their instances.
+    pub async fn asked(&self) -> Vec<Address> {
+        self.asked.notified().await;
+        self.wanted().keys().copied().collect()
+    }
+
+    /// Whether an order waits for a connection to this instance.
+    pub fn is_wanted(&self, address: Address) -> bool {
+        let mut wanted = self.wanted();
+        if wanted.get(&address).is_some_and(oneshot::Sender::is_closed) {
+            wanted.remove(&address);
+        }
+        wanted.contains_key(&address)
+    }
+
+    /// Lends a connection to the order that waits for one to this instance. If that has given up, the connection is
+    /// dropped, which returns it.
+    pub fn lend(&self, address: Address, link: HeldLink) {
+        let borrower = self.wanted().remove(&address);
+        if let Some(borrower) = borrower {
+            _ = borrower.send(link);
+        }
+    }
+
+    fn wanted(&self) -> MutexGuard<'_, BTreeMap<Address, oneshot::Sender<HeldLink>>> {
+        lock(&self.wanted)
+    }
+}

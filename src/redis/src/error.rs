@@ -1,0 +1,72 @@
+//! Turns the errors of sockets and of TLS into those of connections to instances.
+
+use std::io;
+
+use cfgserver_io::net;
+use cfgserver_io::tls::{TlsFault, TlsFaultKind};
+pub use cfgserver_leader::conversations::{LinkError, OrderError};
+
+pub(super) fn connecting(error: &io::Error) -> LinkError {
+    if let Some(fault) = TlsFault::of(error) {
+        return securing(fault);
+    }
+    match error.kind() {
+        _ if net::is_local_shortage(error) => LinkError::OwnWant(error.to_string()),
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => LinkError::Refused,
+        io::ErrorKind::TimedOut => LinkError::TimedOut,
+        _ => LinkError::Other(error.to_string()),
+    }
+}
+
+/// Converts an error of TLS. An instance whose certificate is not accepted, or that does not accept the one of this node,
+/// is alive: which side has the wrong files, this node cannot know.
+fn securing(fault: &TlsFault) -> LinkError {
+    match fault.kind {
+        TlsFaultKind::Missing => LinkError::OwnWant(fault.to_string()),
+        TlsFaultKind::Refused | TlsFaultKind::Untrusted => LinkError::Certificate(fault.to_string()),
+        TlsFaultKind::Other => LinkError::Other(format!("no TLS connection: {fault}")),
+    }
+}
+
+/// Converts an error of an established connection.
+pub(super) fn connected(error: &io::Error) -> LinkError {
+    // By TLS 1.3 a server refuses a certificate after the handshake.
+    if let Some(fault) = TlsFault::of(error) {
+        return securing(fault);
+    }
+    match error.kind() {
+        io::ErrorKind::ConnectionReset
+        | io::ErrorKind::ConnectionAborted
+        | io::ErrorKind::BrokenPipe
+        | io::ErrorKind::UnexpectedEof
+        | io::ErrorKind::NotConnected => LinkError::Closed,
+        io::ErrorKind::TimedOut => LinkError::TimedOut,
+        _ => LinkError::Other(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn a_shortage_on_this_node_is_not_an_error_of_the_instance() {
+        let error = |errno: Errno| connecting(&errno.into());
+        for errno in [
+            Errno::MFILE,
+            Errno::NFILE,
+            Errno::NOBUFS,
+            Errno::NOMEM,
+            Errno::ADDRNOTAVAIL,
+        ] {
+            assert!(matches!(error(errno), LinkError::OwnWant(_)), "{errno}");
+        }
+        assert_eq!(error(Errno::CONNREFUSED), LinkError::Refused);
+        assert_eq!(error(Errno::TIMEDOUT), LinkError::TimedOut);
+        for errno in [Errno::HOSTUNREACH, Errno::NETUNREACH, Errno::ACCESS] {
+            assert!(matches!(error(errno), LinkError::Other(_)), "{errno}");
+        }
+    }
+}

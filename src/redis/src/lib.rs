@@ -1,0 +1,50 @@
+//! The Redis client: connections to instances, and the orders that are sent over them.
+//!
+//! ```text
+//! Link              one connection with pipelined requests              (probe, import)
+//! OrderLink         the leader's connection for orders: checks the process and the lease before each order
+//! SettingsLink      the leader's connection for settings
+//! HistoryLink       the replication stream of an instance, from one byte on
+//! ConnectionLender  lends a connection of the probe to an order when the instance accepts no new clients
+//! ```
+//!
+//! What does not live here: which order to send, and what a reply means for a group.
+
+mod connecting_replicas;
+mod connection_lender;
+mod error;
+mod line_filter;
+mod link;
+mod order;
+mod order_form;
+mod order_link;
+mod order_requests;
+mod permissions;
+mod question_link;
+mod replication;
+mod sent_secrets;
+mod sentinels;
+mod settings_link;
+mod stale_connections;
+mod subscription;
+
+pub use cfgserver_failover::planner::Order;
+pub use connection_lender::{ConnectionLender, HeldLink, hold};
+pub use error::{LinkError, OrderError};
+pub use link::{Answer, Link, Target, auth, refused_login, request};
+pub use order::LeaderName;
+pub use order_form::{Form, Reading};
+pub use order_link::{OrderLink, find_others};
+pub use order_requests::OrderRequests;
+pub use permissions::reception;
+pub use question_link::QuestionLink;
+pub use replication::{
+    Answers, CommandReader, CopyEnd, CopyLink, DeletedKey, Deletion, HistoryLink, KeyLives, Leaver, OwnWritesError,
+    ResyncError, StreamCommand, StreamError, StreamLink, WriteTally, ask_about_deletions, last_selected,
+    read_own_writes,
+};
+pub use sent_secrets::SentSecrets;
+pub use sentinels::{find_sentinels, is_sentinel};
+pub use settings_link::SettingsLink;
+pub use stale_connections::stale_leader_connections;
+pub use subscription::{Pushed, Subscription};

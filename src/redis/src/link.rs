@@ -1,0 +1,493 @@
+//! One connection to a Redis instance, a Sentinel or a node.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Deref;
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::{Buf, Bytes, BytesMut};
+use cfgserver_io::net::{self, Stream};
+use cfgserver_io::tls::{Tls, TlsClient};
+pub use cfgserver_model::resp::request;
+use cfgserver_model::resp::{AnswerDecoder, AnswerLimits, Reply, encode_request};
+use cfgserver_model::{Address, GroupConfig, HostPort, InstanceLogin};
+
+use crate::LinkError;
+use crate::error::{connected, connecting};
+use crate::line_filter::{Keep, LineFilter};
+use crate::sent_secrets::SentSecrets;
+
+/// The reply to one request.
+pub type Answer = Reply;
+
+/// An empty buffer that is larger than this is freed: there may be thousands of connections. INFO is about 5 KB, other
+/// replies are a few bytes.
+const KEEP_BYTES: usize = 128;
+
+/// An instance, and how to reach it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Target {
+    pub login: InstanceLogin,
+    /// How to connect by TLS; `None` for a plain connection.
+    pub tls: Option<TlsClient>,
+}
+
+impl Deref for Target {
+    type Target = InstanceLogin;
+
+    fn deref(&self) -> &InstanceLogin {
+        &self.login
+    }
+}
+
+/// For TLS it still needs [`Target::with_tls`].
+impl From<InstanceLogin> for Target {
+    fn from(login: InstanceLogin) -> Self {
+        let tls = login.tls_name.as_deref();
+        let tls = tls.map(|name| TlsClient::new(Tls::default(), name));
+        Self { login, tls }
+    }
+}
+
+/// A connection with pipelined requests, which are answered in their order.
+///
+/// All async methods are cancel safe. After an error the connection cannot be used any more.
+#[derive(Debug)]
+pub struct Link {
+    stream: Stream,
+    /// See [`InstanceLogin::renamed`].
+    renamed: BTreeMap<String, String>,
+    output: BytesMut,
+    input: BytesMut,
+    decoder: AnswerDecoder,
+    /// The next reply is that of AUTH.
+    auth_pending: bool,
+    /// The login to use if the instance refuses the first one, until that is known.
+    second_login: Option<Box<SecondLogin>>,
+    /// Requests that were not answered yet, without AUTH.
+    pending: usize,
+    /// Filters for pending lists, each with the number of replies that come before the list.
+    filters: VecDeque<(usize, LineFilter)>,
+    broken: Option<LinkError>,
+    /// Error texts are returned without them.
+    secrets: SentSecrets,
+    has_data: bool,
+}
+
+/// A login that is sent only after the first one was refused, and the requests that wait for it: before Redis 6 a refused
+/// AUTH ends an earlier login, so the two cannot be sent together.
+#[derive(Debug)]
+struct SecondLogin {
+    auth: Vec<Bytes>,
+    /// Encoded requests.
+    requests: BytesMut,
+}
+
+impl Target {
+    /// The target for an instance of a group with these settings. For TLS it still needs [`Target::with_tls`].
+    pub fn new(address: Address, config: &GroupConfig) -> Self {
+        InstanceLogin::new(address, config).into()
+    }
+
+    /// Adds the certificates of this node, which a group that speaks TLS needs.
+    #[must_use]
+    pub fn with_tls(mut self, tls: &Tls) -> Self {
+        self.tls = self.tls.map(|client| client.with(tls));
+        self
+    }
+
+    /// One AUTH for each password, in the order in which they are tried.
+    fn logins(&self) -> Vec<Vec<Bytes>> {
+        let other = Some(&self.other_password).filter(|other| **other != self.password);
+        let passwords = std::iter::once(&self.password).chain(other);
+        passwords
+            .filter_map(|password| auth(&self.user, password.as_bytes()))
+            .collect()
+    }
+}
+
+/// The AUTH request; `None` without a password.
+pub fn auth(user: &str, password: &[u8]) -> Option<Vec<Bytes>> {
+    if password.is_empty() {
+        return None;
+    }
+    let user = (!user.is_empty()).then_some(user.as_bytes());
+    let parts = [Some(&b"AUTH"[..]), user, Some(password)];
+    Some(parts.into_iter().flatten().map(Bytes::copy_from_slice).collect())
+}
+
+impl fmt::Debug for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.login.fmt(f)
+    }
+}
+
+impl Link {
+    /// Connects to an instance within `limit`. If there is a password, AUTH is sent with the first request. If there are
+    /// two, the first request waits for the reply to the first AUTH. If the instance accepts none, its refusal is returned
+    /// as the error of the first reply.
+    pub async fn connect(target: &Target, limit: Duration) -> Result<Self, LinkError> {
+        let address = target.address.to_string();
+        let mut link = Self::open(target.tls.as_ref(), &address, AnswerLimits::INSTANCE, limit).await?;
+        link.renamed.clone_from(&target.renamed);
+        link.authenticate(target.logins());
+        Ok(link)
+    }
+
+    /// Like [`Link::connect`], for requests and replies with the data of clients: they may be large, and have no passwords of ours.
+    pub async fn connect_for_data(target: &Target, limit: Duration) -> Result<Self, LinkError> {
+        let mut link = Self::connect(target, limit).await?;
+        (link.decoder, link.has_data) = (AnswerDecoder::new(AnswerLimits::DATA), true);
+        Ok(link)
+    }
+
+    /// Uses the names of commands of `target` from the next request on.
+    pub fn follow_names(&mut self, target: &Target) {
+        self.renamed.clone_from(&target.renamed);
+    }
+
+    /// Connects to a node or a Sentinel, and sends `login` ([`auth`]) with the first request. Unlike an instance the server
+    /// may have a host name, and its replies may be longer, because they can list a thousand groups.
+    pub async fn dial(
+        place: &HostPort,
+        tls: Option<&TlsClient>,
+        login: Option<Vec<Bytes>>,
+        limit: Duration,
+    ) -> Result<Self, LinkError> {
+        let mut link = Self::open(tls, &place.to_string(), AnswerLimits::PEER, limit).await?;
+        link.authenticate(login.into_iter().collect());
+        Ok(link)
+    }
+
+    async fn open(
+        tls: Option<&TlsClient>,
+        place: &str,
+        limits: AnswerLimits,
+        limit: Duration,
+    ) -> Result<Self, LinkError> {
+        let stream = net::connect_by(tls, place, limit)
+            .await
+            .map_err(|error| connecting(&error))?;
+        Ok(Self {
+            stream,
+            renamed: BTreeMap::new(),
+            output: BytesMut::new(),
+            input: BytesMut::new(),
+            decoder: AnswerDecoder::new(limits),
+            auth_pending: false,
+            second_login: None,
+            pending: 0,
+            filters: VecDeque::new(),
+            broken: None,
+            secrets: SentSecrets::default(),
+            has_data: false,
+        })
+    }
+
+    /// Sends a login ([`auth`]) with the next request.
+    pub fn log_in(&mut self, login: Option<Vec<Bytes>>) {
+        self.authenticate(login.into_iter().collect());
+    }
+
+    /// Has error texts returned without a password that a request has in a document.
+    pub fn hide(&mut self, secret: &[u8]) {
+        self.secrets.add(secret);
+    }
+
+    /// Queues the first login. A second one is used if the instance refuses its password.
+    fn authenticate(&mut self, logins: Vec<Vec<Bytes>>) {
+        logins.iter().for_each(|auth| self.secrets.note(auth));
+        let mut logins = logins.into_iter();
+        if let Some(auth) = logins.next() {
+            encode(&auth, &self.renamed, &mut self.output);
+            self.auth_pending = true;
+        }
+        self.second_login = logins.next().map(|auth| {
+            let requests = BytesMut::new();
+            Box::new(SecondLogin { auth, requests })
+        });
+    }
+
+    /// Reads the reply to AUTH, and queues what waited for it.
+    fn take_login(&mut self, answer: &Answer) -> Result<(), LinkError> {
+        let second = self.second_login.take();
+        self.auth_pending = false;
+        if let Some(text) = refused_login(answer) {
+            let Some(second) = second.as_ref().filter(|_| is_wrong_password(&text)) else {
+                return Err(LinkError::Auth(self.secrets.hide_in(&text)));
+            };
+            encode(&second.auth, &self.renamed, &mut self.output);
+            self.auth_pending = true;
+        }
+        if let Some(second) = second {
+            self.output.unsplit(second.requests);
+        }
+        Ok(())
+    }
+
+    /// Sends requests in one write and waits for all replies, at most `limit`.
+    pub async fn call(&mut self, commands: &[Vec<Bytes>], limit: Duration) -> Result<Vec<Answer>, LinkError> {
+        let mut answers = VecDeque::new();
+        match tokio::time::timeout(limit, self.exchange(commands, &mut answers)).await {
+            Ok(done) => done.map(|()| answers.into()),
+            Err(_) => Err(self.fail(LinkError::TimedOut)),
+        }
+    }
+
+    /// Sends requests in one write and appends the replies to `answers`. After an error `answers` has the replies that
+    /// came before it.
+    pub(super) async fn exchange(
+        &mut self,
+        commands: &[Vec<Bytes>],
+        answers: &mut VecDeque<Answer>,
+    ) -> Result<(), LinkError> {
+        for command in commands {
+            self.queue(command);
+        }
+        for _ in commands {
+            answers.push_back(self.answer().await?);
+        }
+        Ok(())
+    }
+
+    /// Queues a request, with the command renamed if necessary. It is sent by the next [`Link::answer`].
+    pub fn queue(&mut self, command: &[Bytes]) {
+        if !self.has_data {
+            self.secrets.note(command);
+        }
+        let output = match &mut self.second_login {
+            Some(second) => &mut second.requests,
+            None => &mut self.output,
+        };
+        encode(command, &self.renamed, output);
+        self.pending += 1;
+    }
+
+    /// Queues a request whose reply is a list of any length, one entry a line. The reply only has the lines that `keep`
+    /// selects.
+    pub fn queue_list(&mut self, command: &[Bytes], keep: Keep) {
+        self.filters.push_back((self.pending, LineFilter::new(keep)));
+        self.queue(command);
+    }
+
+    /// Accepts one more reply, also without a request.
+    pub(super) fn expect_any(&mut self) {
+        self.pending = 1;
+    }
+
+    /// Number of requests that were not answered yet.
+    pub fn pending(&self) -> usize {
+        self.pending
+    }
+
+    /// Whether the connection works and no reply is pending, so that it can be lent.
+    pub fn is_at_rest(&self) -> bool {
+        self.pending == 0 && !self.auth_pending && self.broken.is_none()
+    }
+
+    /// Sends the queued requests and waits for the next reply. When none is pending, it waits for the end of the
+    /// connection.
+    pub async fn answer(&mut self) -> Result<Answer, LinkError> {
+        if let Some(error) = &self.broken {
+            return Err(error.clone());
+        }
+        loop {
+            let answer = match self.next().await {
+                Ok(answer) => answer,
+                Err(error) => return Err(self.fail(error)),
+            };
+            if self.auth_pending {
+                if let Err(error) = self.take_login(&answer) {
+                    return Err(self.fail(error));
+                }
+                continue;
+            }
+            if self.pending == 0 {
+                return Err(self.fail(LinkError::Protocol("reply without a request".to_owned())));
+            }
+            self.pending -= 1;
+            if matches!(self.filters.front(), Some((0, _))) {
+                self.filters.pop_front();
+            }
+            self.filters.iter_mut().for_each(|(before, _)| *before -= 1);
+            return Ok(self.secrets.hide(answer));
+        }
+    }
+
+    /// Sends the requests in `preparing`, at least one, whatever the replies, and PSYNC for the history `replid` from the byte
+    /// `first` on. Returns the line of the reply, the connection, and what has arrived behind the line.
+    pub(super) async fn resync(
+        mut self,
+        preparing: &[Vec<Bytes>],
+        replid: &str,
+        first: &str,
+    ) -> Result<(String, Stream, BytesMut), LinkError> {
+        // The reply to the login comes before: the bytes behind that of PSYNC are no replies.
+        self.exchange(preparing, &mut VecDeque::new()).await?;
+        let request = request(["PSYNC", replid, first]);
+        encode(&request, &self.renamed, &mut self.output);
+        loop {
+            // Redis sends empty lines while it is busy.
+            let empty = self.input.iter().take_while(|byte| **byte == b'\n').count();
+            self.input.advance(empty);
+            if let Some(end) = self.input.windows(2).position(|two| two == b"\r\n") {
+                let line = self.input.split_to(end);
+                self.input.advance(2);
+                let mut line = String::from_utf8_lossy(&line).into_owned();
+                if line.starts_with('-') {
+                    line = self.secrets.hide_in(&line);
+                }
+                return Ok((line, self.stream, self.input));
+            }
+            self.advance().await.map_err(|error| connected(&error))?;
+        }
+    }
+
+    async fn next(&mut self) -> Result<Answer, LinkError> {
+        loop {
+            let answer = match self.filters.front_mut() {
+                Some((0, filter)) if !self.auth_pending => filter.decode(&mut self.input, &mut self.decoder)?,
+                _ => self.decoder.decode(&mut self.input)?,
+            };
+            if let Some(answer) = answer {
+                self.release();
+                return Ok(answer);
+            }
+            self.advance().await.map_err(|error| connected(&error))?;
+        }
+    }
+
+    /// Reads and writes as much as possible without waiting, or waits. It reads first: an error reply before the end of
+    /// the connection says more than the end itself.
+    async fn advance(&mut self) -> io::Result<()> {
+        match self.stream.take_arrived(&mut self.input)? {
+            Some(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Some(_) => return Ok(()),
+            None => {}
+        }
+        self.stream.send_ready(&mut self.output)?;
+        if self.output.is_empty() {
+            return self.stream.readable().await;
+        }
+        tokio::select! {
+            biased;
+            ready = self.stream.readable() => ready,
+            ready = self.stream.writable() => ready,
+        }
+    }
+
+    /// Frees the buffers between replies.
+    fn release(&mut self) {
+        for buffer in [&mut self.input, &mut self.output] {
+            if buffer.is_empty() && buffer.capacity() > KEEP_BYTES {
+                *buffer = BytesMut::new();
+            }
+        }
+    }
+
+    pub(super) fn fail(&mut self, error: LinkError) -> LinkError {
+        self.broken = Some(error.clone());
+        error
+    }
+}
+
+/// The error text of a refused AUTH. An instance without a password, or one that is loading, has not refused it.
+pub fn refused_login(answer: &Answer) -> Option<String> {
+    let Answer::Error(text) = answer else { return None };
+    let tolerated = ["without any password", "no password is set", "LOADING", "MASTERDOWN"];
+    let refused = !tolerated.iter().any(|part| text.contains(part));
+    refused.then(|| text.clone().into_owned())
+}
+
+/// Whether an AUTH was refused for its password. After other refusals the instance accepts no other password either, and
+/// may close the connection.
+fn is_wrong_password(text: &str) -> bool {
+    text.starts_with("WRONGPASS") || text.contains("invalid password")
+}
+
+/// Encodes a request, with the command renamed if the instance has another name for it (`rename-command` in redis.conf,
+/// which does not apply to subcommands).
+fn encode(command: &[Bytes], renamed: &BTreeMap<String, String>, output: &mut BytesMut) {
+    let usual = command.first().filter(|_| !renamed.is_empty());
+    let name = usual.and_then(|name| renamed.get(&std::str::from_utf8(name).ok()?.to_ascii_lowercase()));
+    match name {
+        Some(name) => {
+            let mut command = command.to_vec();
+            command[0] = Bytes::copy_from_slice(name.as_bytes());
+            encode_request(&command, output);
+        }
+        None => encode_request(command, output),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, clippy::expect_used)]
+mod tests {
+    use super::*;
+
+    fn target(user: &str, password: &str) -> Target {
+        let target = Target::new("10.0.0.1:6379".parse().unwrap(), &GroupConfig::default());
+        target.login.as_user(user, password).into()
+    }
+
+    #[test]
+    fn a_renamed_command_is_sent_under_its_new_name() {
+        let renamed = BTreeMap::from([("slaveof".to_owned(), "obey".to_owned())]);
+        let sent = |command: &[Bytes], renamed: &BTreeMap<String, String>| {
+            let mut output = BytesMut::new();
+            encode(command, renamed, &mut output);
+            String::from_utf8(output.to_vec()).unwrap()
+        };
+        let order = request(["SLAVEOF", "SLAVEOF", "ONE"]);
+        let usual = "*3\r\n$7\r\nSLAVEOF\r\n$7\r\nSLAVEOF\r\n$3\r\nONE\r\n";
+        assert_eq!(sent(&order, &BTreeMap::new()), usual);
+        assert_eq!(sent(&order, &renamed), usual.replacen("$7\r\nSLAVEOF", "$4\r\nobey", 1));
+        assert_eq!(sent(&request(["PING"]), &renamed), "*1\r\n$4\r\nPING\r\n");
+        assert_eq!(sent(&[], &renamed), "*0\r\n");
+    }
+
+    #[test]
+    fn debug_output_does_not_show_the_password() {
+        let shown = format!("{:?}", target("some", "secret"));
+        assert!(shown.contains("some") && !shown.contains("secret"), "{shown}");
+    }
+
+    #[test]
+    fn auth_is_sent_with_a_user_only_if_one_is_set() {
+        assert_eq!(auth("", b""), None);
+        assert_eq!(auth("some", b""), None);
+        assert_eq!(auth("", b"secret"), Some(request(["AUTH", "secret"])));
+        assert_eq!(auth("some", b"secret"), Some(request(["AUTH", "some", "secret"])));
+    }
+
+    #[test]
+    fn another_password_is_sent_only_if_there_is_one() {
+        let sent = |password: &str, other: &str| {
+            let mut target = target("", password);
+            other.clone_into(&mut target.login.other_password);
+            let words = target.logins().into_iter().map(|auth| auth[1].clone());
+            words
+                .map(|word| String::from_utf8_lossy(&word).into_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(sent("a", ""), ["a"]);
+        assert_eq!(sent("a", "a"), ["a"]);
+        assert_eq!(sent("a", "b"), ["a", "b"]);
+        assert_eq!(sent("", "b"), ["b"]);
+        assert_eq!(sent("", ""), [""; 0]);
+    }
+
+    #[test]
+    fn a_missing_password_or_a_loading_instance_is_no_refused_auth() {
+        let refused = |text: &'static str| refused_login(&Answer::error(text)).is_some();
+        assert!(refused("WRONGPASS invalid username-password pair or user is disabled."));
+        assert!(refused("ERR invalid password"));
+        assert!(refused("DENIED protected mode"));
+        assert!(!refused("ERR Client sent AUTH, but no password is set"));
+        assert!(!refused(
+            "ERR AUTH <password> called without any password configured for the default user."
+        ));
+        assert!(!refused("LOADING Redis is loading the dataset in memory"));
+        assert_eq!(refused_login(&Answer::OK), None);
+    }
+}

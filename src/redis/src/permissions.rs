@@ -1,0 +1,72 @@
+//! Finds out which commands an instance refuses, without running them.
+//!
+//! In a transaction Redis refuses a forbidden or unknown command when it is queued. The transaction is never executed:
+//! it ends with its connection, because DISCARD would need another permission.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_failover::detection::says_out_of_memory;
+use cfgserver_model::{Logins, Permission, Reception};
+
+use crate::{Answer, Link, LinkError, Target, request};
+
+/// The permissions that an instance refuses, and who may log in there if `with_logins`. `None` when it gives other errors, for
+/// example because it is loading or busy.
+pub async fn reception(target: &Target, with_logins: bool, limit: Duration) -> Result<Option<Reception>, LinkError> {
+    let mut link = Link::connect(target, limit).await?;
+    let logins = match with_logins {
+        true => link
+            .call(&[request(["ACL", "LIST"])], limit)
+            .await?
+            .first()
+            .and_then(read_logins),
+        false => None,
+    };
+    let refused = refused_commands(&mut link, limit).await?;
+    Ok(refused.map(|refused| Reception { refused, logins }))
+}
+
+async fn refused_commands(link: &mut Link, limit: Duration) -> Result<Option<Vec<Permission>>, LinkError> {
+    // The other commands are sent after this reply: without a transaction they would be executed.
+    let opened = link.call(&[words(Permission::MULTI)], limit).await?;
+    match opened.first() {
+        Some(Answer::Simple(text)) if text == "OK" => {}
+        Some(Answer::Error(text)) if is_refusal(text) => return Ok(Some(vec![Permission::MULTI])),
+        _ => return Ok(None),
+    }
+    let trials = Permission::TRIED.map(words);
+    let answers = link.call(&trials, limit).await?;
+    let judged = Permission::TRIED.into_iter().zip(&answers);
+    let mut refused = Vec::new();
+    for (permission, answer) in judged {
+        match answer {
+            Answer::Error(text) if permission == Permission::FAILOVER && is_unknown(text) => {}
+            Answer::Error(text) if is_refusal(text) => refused.push(permission),
+            // A full instance says so of commands that the user may use.
+            _ if says_out_of_memory(answer) => {}
+            Answer::Error(_) => return Ok(None),
+            _ => {}
+        }
+    }
+    Ok(Some(refused))
+}
+
+fn read_logins(reply: &Answer) -> Option<Logins> {
+    let Answer::Array(lines) = reply else { return None };
+    Some(Logins::read(lines.iter().filter_map(Answer::as_text)))
+}
+
+fn words(permission: Permission) -> Vec<Bytes> {
+    let words = permission.trial.split(' ');
+    words.map(|word| Bytes::from_static(word.as_bytes())).collect()
+}
+
+fn is_refusal(text: &str) -> bool {
+    text.starts_with("NOPERM") || is_unknown(text)
+}
+
+fn is_unknown(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    text.starts_with("err unknown command") || text.starts_with("err unknown subcommand")
+}

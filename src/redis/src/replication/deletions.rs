@@ -1,0 +1,210 @@
+//! Asks the present primary about keys that a former one has deleted: had their time come, or was that a client?
+//!
+//! A key that the primary has not got either is no loss. One that it has, and nobody has written since the histories parted, was
+//! deleted by a client. Its own replication stream says which keys were written since.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cfgserver_model::Fork;
+use cfgserver_model::resp::Reply;
+use cfgserver_model::writes::Effect;
+
+use crate::replication::key_changes::{Life, key_changes};
+use crate::replication::key_lives::{ByKey, CLOCKS_MS, hash_of};
+use crate::replication::own_writes::{CONNECT_LIMIT, History, HistoryPart, OwnWritesError};
+use crate::replication::{Answers, DeletedKey, Deletion};
+use crate::{Link, LinkError, Target, request};
+
+/// Requests that are sent together: the primary serves clients meanwhile.
+const REQUESTS_MAX: usize = 1_000;
+/// Longest stream of the primary that is read.
+const STREAM_BYTES_MAX: u64 = 32 << 20;
+/// So many bytes it may write before it forgets what is read: it would begin a copy of all data then.
+const MARGIN_BYTES: u64 = 256 << 10;
+
+/// What the primary says of a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Seen {
+    Missing,
+    There,
+    /// The fields of its hashes do not expire.
+    NeverExpires,
+    /// The user may not ask.
+    Hidden,
+}
+
+/// What has happened to a key since the fork.
+#[derive(Clone, Copy)]
+struct Touched {
+    was_deleted_first: bool,
+    was_deleted_last: bool,
+    /// Not only fields of it that were named.
+    is_whole: bool,
+}
+
+/// Asks `primary` about deleted keys, within `limit`. What it does not say remains unclear.
+pub async fn ask_about_deletions(primary: &Target, fork: &Fork, keys: &[DeletedKey], limit: Duration) -> Answers {
+    let asking = tokio::time::timeout(limit, ask(primary, fork, keys));
+    match asking.await {
+        Ok(Ok(answers)) => answers,
+        _ => Answers::unknown(),
+    }
+}
+
+async fn ask(primary: &Target, fork: &Fork, keys: &[DeletedKey]) -> Result<Answers, OwnWritesError> {
+    let mut link = Link::connect(primary, CONNECT_LIMIT).await?;
+    let history = History::read(&mut link).await?;
+    let (evicts, only_database) = (history.may_evict, history.only_database());
+    let mut databases: BTreeMap<Option<u32>, Vec<&DeletedKey>> = BTreeMap::new();
+    for key in keys {
+        databases.entry(key.database).or_default().push(key);
+    }
+    let (mut seen, mut selected) = (Vec::with_capacity(keys.len()), 0);
+    for (named, keys) in databases {
+        let database = named.or(only_database);
+        let found = match database {
+            Some(database) => look(&mut link, (database, &mut selected), &keys).await?,
+            None => vec![Seen::Hidden; keys.len()],
+        };
+        for (key, seen_as) in keys.into_iter().zip(found) {
+            seen.push((key, database, seen_as));
+        }
+    }
+    let is_open = seen
+        .iter()
+        .any(|(_, _, seen)| matches!(seen, Seen::There | Seen::Hidden));
+    let touched = match is_open {
+        true => touched(link, &history, fork).await?,
+        false => None,
+    };
+    Ok(Answers {
+        deletions: judge_all(&seen, touched.as_ref()),
+        evicts,
+        only_database,
+    })
+}
+
+/// Who has deleted each key, by what the primary says of it, and by what has happened there since the fork, if that is known.
+fn judge_all(seen: &[(&DeletedKey, Option<u32>, Seen)], touched: Option<&ByKey<Touched>>) -> ByKey<Deletion> {
+    let mut deletions = ByKey::default();
+    for (key, database, seen) in seen {
+        let of = |field| touched.map(|all| all.get(&hash_of(*database, &key.key, field)).copied());
+        let since = match of(key.field.as_deref()) {
+            Some(None) if key.field.is_some() => of(None).map(|whole| whole.filter(|touched| touched.is_whole)),
+            since => since,
+        };
+        deletions.insert(key.hash(), judge(*seen, since));
+    }
+    deletions
+}
+
+/// `since`: what has happened to the key since the fork, if that is known.
+fn judge(seen: Seen, since: Option<Option<Touched>>) -> Deletion {
+    match (seen, since) {
+        (Seen::Missing, _) => Deletion::Expiry,
+        (Seen::NeverExpires, _) | (Seen::There, Some(None)) => Deletion::Client,
+        // It was deleted there as well, before others wrote it again.
+        (_, Some(Some(since))) if since.was_deleted_first => Deletion::Expiry,
+        (Seen::Hidden, Some(Some(since))) if since.was_deleted_last => Deletion::Expiry,
+        _ => Deletion::Unclear,
+    }
+}
+
+async fn look(
+    link: &mut Link,
+    (database, selected): (u32, &mut u32),
+    keys: &[&DeletedKey],
+) -> Result<Vec<Seen>, LinkError> {
+    if database != *selected {
+        link.queue(&request(["SELECT", &database.to_string()]));
+        if let Reply::Error(_) = link.answer().await? {
+            return Ok(vec![Seen::Hidden; keys.len()]);
+        }
+        *selected = database;
+    }
+    let mut seen = Vec::with_capacity(keys.len());
+    for keys in keys.chunks(REQUESTS_MAX) {
+        for key in keys {
+            link.queue(&time_to_live(key));
+        }
+        for _ in keys {
+            seen.push(read(&link.answer().await?));
+        }
+    }
+    Ok(seen)
+}
+
+fn time_to_live(key: &DeletedKey) -> Vec<Bytes> {
+    let Some(field) = &key.field else {
+        let mut words = request(["PTTL"]);
+        words.push(key.key.clone());
+        return words;
+    };
+    let mut words = request(["HPTTL"]);
+    let fields = ["FIELDS", "1"].map(|word| Bytes::from_static(word.as_bytes()));
+    words.push(key.key.clone());
+    words.extend(fields);
+    words.push(field.clone());
+    words
+}
+
+fn read(reply: &Reply) -> Seen {
+    match reply {
+        Reply::Array(fields) => fields.first().map_or(Seen::Missing, read),
+        // Its clock may be a little behind.
+        Reply::Integer(ms) if *ms == -2 || (0..CLOCKS_MS as i64).contains(ms) => Seen::Missing,
+        Reply::Integer(_) => Seen::There,
+        Reply::Null | Reply::NullArray => Seen::Missing,
+        Reply::Error(text) if text.to_ascii_lowercase().starts_with("err unknown command") => Seen::NeverExpires,
+        _ => Seen::Hidden,
+    }
+}
+
+/// The keys that were written or deleted since the fork; `None` if that is not known.
+async fn touched(link: Link, history: &History, fork: &Fork) -> Result<Option<ByKey<Touched>>, OwnWritesError> {
+    if history.last < fork.first {
+        return Ok(Some(ByKey::default()));
+    }
+    // Offsets of another history mean nothing here.
+    let is_kept = history.goes_on_from(fork) && history.keeps(fork.first, MARGIN_BYTES);
+    // The reader would count as a replica.
+    if !is_kept || history.needs_replicas || history.last - fork.first > STREAM_BYTES_MAX {
+        return Ok(None);
+    }
+    let here = Fork {
+        replid: history.replid.as_str().into(),
+        first: fork.first,
+    };
+    // A new primary begins with SELECT.
+    let mut part = HistoryPart::begin(link, &here, history.last, None).await?;
+    let mut touched: ByKey<Touched> = ByKey::default();
+    while let Some(command) = part.next().await? {
+        if matches!(Effect::of(&command.words), Effect::Write(keys) if keys.is_empty()) {
+            // All keys of a database.
+            return Ok(None);
+        }
+        let changes = key_changes(&command.words);
+        let names_fields = changes.iter().any(|change| change.field.is_some());
+        let deletes_fields = changes
+            .iter()
+            .any(|change| change.field.is_some() && change.life == Some(Life::Deleted));
+        for change in changes
+            .iter()
+            .filter(|change| !deletes_fields || change.field.is_some())
+        {
+            let is_deletion = change.life == Some(Life::Deleted);
+            let new = Touched {
+                was_deleted_first: is_deletion,
+                was_deleted_last: is_deletion,
+                is_whole: !names_fields,
+            };
+            let touched = touched.entry(hash_of(command.database, change.key, change.field));
+            let touched = touched.or_insert(new);
+            touched.was_deleted_last = is_deletion;
+            touched.is_whole |= !names_fields;
+        }
+    }
+    Ok(Some(touched))
+}

@@ -1,0 +1,319 @@
+//! Who has deleted the keys in a replication stream: a client, or the instance itself, because their time was over.
+//!
+//! Both look the same: `DEL key`. So the time to live of each key is followed. The stream is read twice: what a key was before the
+//! stream begins, another instance knows, and is asked between.
+//!
+//! ```text
+//! follow, follow, ...   ->   questions   ->   answers   ->   follow, follow, ... with a result for each command
+//! ```
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use bytes::Bytes;
+use cfgserver_model::{Age, Timestamp};
+
+use crate::replication::StreamCommand;
+use crate::replication::key_changes::{KeyChange, Life, key_changes};
+
+/// The clocks of two hosts may differ by so much.
+pub(super) const CLOCKS_MS: Age = 2_000;
+/// Most keys that are asked about: the instance that knows them serves clients.
+const QUESTIONS_MAX: usize = 100_000;
+
+/// Who has deleted a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deletion {
+    Client,
+    /// The instance: its time was over. Or the key is gone everywhere, and nothing is lost.
+    Expiry,
+    /// One or the other.
+    Unclear,
+}
+
+/// A key that was deleted, or a field of a hash.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeletedKey {
+    /// `None`: the stream does not say it.
+    pub database: Option<u32>,
+    pub key: Bytes,
+    pub field: Option<Bytes>,
+}
+
+/// What another instance knows of deleted keys.
+#[derive(Clone, Debug)]
+pub struct Answers {
+    pub(super) deletions: ByKey<Deletion>,
+    /// The instance that has written the stream may have deleted keys to free memory.
+    pub evicts: bool,
+    /// The database that has all keys.
+    pub only_database: Option<u32>,
+}
+
+/// Values by the hash of a key.
+pub(super) type ByKey<V> = HashMap<u64, V, BuildHasherDefault<DefaultHasher>>;
+
+/// What has become of a key so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Known {
+    Lives(Life),
+    /// It is gone, and nobody may have wanted that.
+    Over,
+    /// It is gone, and others know why.
+    Asked,
+}
+
+/// Follows the time to live of the keys in a stream.
+pub struct KeyLives {
+    now: Timestamp,
+    keys: ByKey<Known>,
+    questions: Vec<DeletedKey>,
+    /// What became of the keys in the end, and the answers; `None` while the stream is read for the first time.
+    known: Option<(ByKey<Known>, Answers)>,
+}
+
+pub(super) fn hash_of(database: Option<u32>, key: &[u8], field: Option<&[u8]>) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one((database, key, field))
+}
+
+impl Answers {
+    /// Without anybody who knows, all that may be an expiry is one.
+    pub fn unknown() -> Self {
+        Self {
+            deletions: ByKey::default(),
+            evicts: true,
+            only_database: None,
+        }
+    }
+
+    /// All these were deleted by clients.
+    pub fn all_by_clients(keys: &[DeletedKey]) -> Self {
+        let by_client = |key: &DeletedKey| (key.hash(), Deletion::Client);
+        Self {
+            deletions: keys.iter().map(by_client).collect(),
+            evicts: false,
+            only_database: None,
+        }
+    }
+}
+
+impl DeletedKey {
+    pub(super) fn hash(&self) -> u64 {
+        hash_of(self.database, &self.key, self.field.as_deref())
+    }
+}
+
+impl KeyLives {
+    pub fn new(now: Timestamp) -> Self {
+        Self {
+            now: Timestamp(now.0 + CLOCKS_MS),
+            keys: ByKey::default(),
+            questions: Vec::new(),
+            known: None,
+        }
+    }
+
+    /// The keys that were deleted and not written before in this stream.
+    pub fn questions(&self) -> &[DeletedKey] {
+        &self.questions
+    }
+
+    /// Begins anew, with the answers.
+    #[must_use]
+    pub fn again(self, answers: Answers) -> Self {
+        Self {
+            known: Some((self.keys, answers)),
+            ..Self::new(Timestamp(self.now.0 - CLOCKS_MS))
+        }
+    }
+
+    /// Takes the next command. The result is about a command that deletes; every other one is from a client.
+    pub fn follow(&mut self, command: &StreamCommand) -> Deletion {
+        let database = command.database;
+        match command.words.as_slice() {
+            // An instance writes its own commands in capitals, and each key alone.
+            [name, key] if matches!(&**name, b"DEL" | b"UNLINK") => self.delete(database, key, None),
+            [name, key, fields @ ..] if &**name == b"HDEL" => {
+                let deletions: Vec<Deletion> = fields
+                    .iter()
+                    .map(|field| self.delete(database, key, Some(field)))
+                    .collect();
+                let all = [Deletion::Client, Deletion::Unclear];
+                let deletion = all.into_iter().find(|one| deletions.contains(one));
+                if deletion != Some(Deletion::Client) {
+                    // Valkey goes on with the key when its last field is gone.
+                    self.keys.remove(&hash_of(database, key, None));
+                }
+                deletion.unwrap_or(Deletion::Expiry)
+            }
+            words => {
+                for change in key_changes(words) {
+                    self.change(database, &change);
+                }
+                Deletion::Client
+            }
+        }
+    }
+
+    fn change(&mut self, database: Option<u32>, change: &KeyChange<'_>) {
+        let hash = hash_of(database, change.key, change.field);
+        let next = match (change.life, self.keys.get(&hash)) {
+            (Some(life), _) => life,
+            (None, Some(Known::Over | Known::Asked | Known::Lives(Life::Deleted))) => Life::Forever,
+            (None, _) => return,
+        };
+        self.keys.insert(hash, Known::Lives(next));
+    }
+
+    fn delete(&mut self, database: Option<u32>, key: &Bytes, field: Option<&Bytes>) -> Deletion {
+        let hash = hash_of(database, key, field.map(|field| &**field));
+        let evicts = field.is_none() && self.known.as_ref().is_some_and(|(_, answers)| answers.evicts);
+        let by_client = if evicts { Deletion::Unclear } else { Deletion::Client };
+        let (deletion, after) = match self.keys.get(&hash) {
+            Some(Known::Lives(Life::Until(at))) if *at <= self.now.0 => (Deletion::Expiry, Known::Over),
+            Some(Known::Lives(Life::Until(_) | Life::Forever)) if !evicts => (by_client, Known::Lives(Life::Deleted)),
+            Some(Known::Lives(Life::Until(_) | Life::Forever | Life::Unclear)) => (Deletion::Unclear, Known::Over),
+            Some(gone) => (Deletion::Expiry, *gone),
+            None => (self.answer(hash, by_client), Known::Asked),
+        };
+        if self.known.is_none() && after == Known::Asked && self.questions.len() < QUESTIONS_MAX {
+            // Slices of the stream would keep all of it in memory.
+            let copy = |word: &Bytes| Bytes::copy_from_slice(word);
+            let (key, field) = (copy(key), field.map(copy));
+            self.questions.push(DeletedKey { database, key, field });
+        }
+        self.keys.insert(hash, after);
+        deletion
+    }
+
+    fn answer(&self, hash: u64, by_client: Deletion) -> Deletion {
+        let answers = self.known.as_ref().map(|(_, answers)| &answers.deletions);
+        match answers.and_then(|answers| answers.get(&hash)) {
+            Some(Deletion::Client) => by_client,
+            Some(other) => *other,
+            None => Deletion::Unclear,
+        }
+    }
+
+    /// Whether all that a command writes is over since. Written again, it would take the place of newer values, and end at once.
+    pub(super) fn is_over(&self, command: &StreamCommand) -> bool {
+        let Some((ends, answers)) = &self.known else {
+            return false;
+        };
+        let is_over = |change: &KeyChange<'_>| {
+            let hash = hash_of(command.database, change.key, change.field);
+            match ends.get(&hash) {
+                Some(Known::Over) => true,
+                Some(Known::Lives(Life::Until(at))) => *at <= self.now.0,
+                Some(Known::Asked) => answers.deletions.get(&hash) != Some(&Deletion::Client),
+                _ => false,
+            }
+        };
+        let changes = key_changes(&command.words);
+        let (fields, keys): (Vec<_>, Vec<_>) = changes.iter().partition(|change| change.field.is_some());
+        let all_over = |changes: &[&KeyChange<'_>]| !changes.is_empty() && changes.iter().all(|change| is_over(change));
+        all_over(&keys) || all_over(&fields)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use bytes::BytesMut;
+    use cfgserver_model::resp::encode_request;
+
+    use super::*;
+    use crate::CommandReader;
+
+    const NOW: Timestamp = Timestamp(1_000_000);
+
+    fn commands(text: &str) -> Vec<StreamCommand> {
+        let mut bytes = BytesMut::new();
+        for command in text.split("; ") {
+            encode_request(&command.split(' ').collect::<Vec<_>>(), &mut bytes);
+        }
+        let mut reader = CommandReader::new(0, Some(0));
+        std::iter::from_fn(|| reader.read(&mut bytes).unwrap()).collect()
+    }
+
+    /// Who has deleted what, and the writes that are over, with these answers about keys.
+    fn followed(text: &str, answers: &[(&str, Deletion)], evicts: bool) -> String {
+        let commands = commands(text);
+        let mut lives = KeyLives::new(NOW);
+        for command in &commands {
+            lives.follow(command);
+        }
+        let answer = |asked: &DeletedKey| {
+            let name = String::from_utf8_lossy(asked.field.as_ref().unwrap_or(&asked.key)).into_owned();
+            let (_, deletion) = answers.iter().find(|(key, _)| *key == name)?;
+            Some((asked.hash(), *deletion))
+        };
+        let deletions = lives.questions().iter().filter_map(answer).collect();
+        let mut lives = lives.again(Answers {
+            deletions,
+            evicts,
+            only_database: None,
+        });
+        let mut seen = Vec::new();
+        for command in &commands {
+            let words: Vec<_> = command.words.iter().map(|word| String::from_utf8_lossy(word)).collect();
+            let is_deletion = ["DEL", "UNLINK", "HDEL"].contains(&words[0].to_ascii_uppercase().as_str());
+            match lives.follow(command) {
+                deletion if is_deletion => seen.push(format!("{deletion:?}")),
+                _ if lives.is_over(command) => seen.push("over".to_owned()),
+                _ => seen.push("write".to_owned()),
+            }
+        }
+        seen.join(" ")
+    }
+
+    #[test]
+    fn keys_whose_time_is_over_were_deleted_by_the_instance() {
+        let past = "SET a 1 PXAT 900000; DEL a";
+        assert_eq!(followed(past, &[], false), "over Expiry");
+        let future = "SET a 1 PXAT 9000000; DEL a";
+        assert_eq!(followed(future, &[], false), "write Client");
+        assert_eq!(
+            followed("SET a 1; DEL a; INCR a; DEL a", &[], false),
+            "write Client write Client"
+        );
+        let relative = "SET a 1 PX 300; DEL a";
+        assert_eq!(followed(relative, &[], false), "over Unclear", "Redis 6.2");
+        assert_eq!(
+            followed("INCR a; PEXPIREAT a 900000", &[], false),
+            "over over",
+            "not deleted yet"
+        );
+    }
+
+    #[test]
+    fn what_a_key_was_before_another_instance_knows() {
+        let text = "APPEND a 1; UNLINK a; DEL b; DEL c";
+        let answers = [("a", Deletion::Expiry), ("b", Deletion::Client)];
+        assert_eq!(followed(text, &answers, false), "over Expiry Client Unclear");
+        assert_eq!(
+            followed(text, &answers, true),
+            "over Expiry Unclear Unclear",
+            "it may be evicted"
+        );
+    }
+
+    #[test]
+    fn only_clients_delete_in_small_letters_or_several_keys() {
+        assert_eq!(followed("del a; DEL a b", &[], true), "Client Client");
+    }
+
+    #[test]
+    fn fields_of_hashes_expire_as_keys_do() {
+        let valkey = "HSETEX h PXAT 900000 FIELDS 2 f 1 g 2; HDEL h g f; UNLINK h";
+        assert_eq!(
+            followed(valkey, &[("h", Deletion::Expiry)], false),
+            "over Expiry Expiry"
+        );
+        let answers = [("f", Deletion::Expiry), ("g", Deletion::Client)];
+        assert_eq!(
+            followed("HDEL h f; HDEL h g; HDEL h f g", &answers, false),
+            "Expiry Client Expiry"
+        );
+    }
+}

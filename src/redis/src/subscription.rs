@@ -1,0 +1,54 @@
+//! A connection that receives the messages of channels.
+
+use bytes::Bytes;
+use cfgserver_model::resp::Reply;
+
+use crate::{Link, LinkError, request};
+
+/// What arrives on a subscribed connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pushed {
+    Message {
+        channel: Bytes,
+        text: Bytes,
+    },
+    /// The reply to [`Subscription::ping`]: all earlier messages have arrived.
+    Pong,
+    /// A subscription has begun or ended.
+    Confirmation,
+}
+
+#[derive(Debug)]
+pub struct Subscription(Link);
+
+impl Subscription {
+    pub fn new(link: Link) -> Self {
+        Self(link)
+    }
+
+    /// `verb` is `SUBSCRIBE` or `UNSUBSCRIBE`. It is sent by the next [`Subscription::next`].
+    pub fn change(&mut self, verb: &str, channel: &str) {
+        self.0.queue(&request([verb, channel]));
+    }
+
+    pub fn ping(&mut self) {
+        self.0.queue(&request(["PING"]));
+    }
+
+    /// Cancel safe.
+    pub async fn next(&mut self) -> Result<Pushed, LinkError> {
+        self.0.expect_any();
+        match self.0.answer().await? {
+            Reply::Array(parts) => Ok(match parts.as_slice() {
+                [_, Reply::Bulk(channel), Reply::Bulk(text)] => Pushed::Message {
+                    channel: channel.clone(),
+                    text: text.clone(),
+                },
+                [_, _] => Pushed::Pong,
+                _ => Pushed::Confirmation,
+            }),
+            Reply::Error(why) => Err(LinkError::Protocol(why.into_owned())),
+            _ => Err(LinkError::Protocol("no message of a channel".to_owned())),
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! Settles keys: the follower gets the decider's value at the place of the stream where it was read. Filling and repair are the same.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::writes::{Reach, Way, Write};
+
+use super::unsettled::{BigKey, Conflict, Stage};
+use super::{Order, Relay, Side};
+use crate::batch::{Question, Step, Value};
+use crate::mark::{Filling, is_own_key};
+use crate::signal::Signal;
+
+/// A question that is not full waits so long after the one before: a key that both sides write all the time would take all of a link.
+pub(super) const ASK_APART_MS: u64 = 5;
+const BIG_APART_MS: u64 = 200;
+const QUESTIONS_MAX: usize = 32;
+const RECENT_MAX: usize = 8;
+
+impl Relay {
+    /// A key may differ, and with it those that writes in flight make of it.
+    pub(super) fn unsettle(&mut self, key: &[u8]) {
+        self.unwatch(key);
+        if self.unsettled.add(key) {
+            self.spread(vec![Bytes::copy_from_slice(key)]);
+        }
+    }
+
+    pub(super) fn spread(&mut self, mut new: Vec<Bytes>) {
+        while let Some(key) = new.pop() {
+            let mut others = Vec::new();
+            if self
+                .flights
+                .touched
+                .get(&key, self.echoed)
+                .is_some_and(|writes| writes.linked > self.echoed)
+            {
+                let writes = self.flights.behind(self.echoed).flat_map(|flight| flight.writes());
+                let linked = writes.filter(|write| write.reach == Reach::Linked && write.keys().any(|its| *its == key));
+                others.extend(linked.flat_map(Write::keys).cloned());
+            }
+            if self
+                .applied
+                .get(&key, self.judged)
+                .is_some_and(|writes| writes.linked > self.judged)
+            {
+                let linked = self.applied_links.iter().filter(|(_, keys)| keys.contains(&key));
+                others.extend(linked.flat_map(|(_, keys)| keys).cloned());
+            }
+            new.extend(others.into_iter().filter(|other| self.unsettled.add(other)));
+        }
+    }
+
+    /// Concurrent writes whose order matters.
+    pub(super) fn conflict(&mut self, key: &Bytes, write: &Write, side: Side) {
+        if self.unsettled.stage(key).is_none() {
+            let command = String::from_utf8_lossy(&write.words[0]).to_uppercase();
+            *self.counts.conflicts.entry(command.clone()).or_default() += 1;
+            self.counts.recent.truncate(RECENT_MAX - 1);
+            let key = Bytes::copy_from_slice(key);
+            self.counts.recent.push_front(Conflict {
+                key,
+                command,
+                side,
+                at_ms: self.now_ms,
+            });
+        }
+        self.unsettle(key);
+    }
+
+    /// Unsettles the keys of a write that may have another result on each side, whatever is in flight.
+    pub(super) fn follow_links(&mut self, write: &Write) {
+        // A key that is not filled yet lacks members, and may stay when the decider's is gone.
+        let may_remove = || {
+            write
+                .touches
+                .iter()
+                .any(|touch| matches!(touch.way, Way::Edits | Way::Changes))
+        };
+        if write.reach == Reach::Unknown || self.filling() != Filling::No && may_remove() {
+            write.keys().for_each(|key| self.unsettle(key));
+        }
+        if write.reach == Reach::Own || !write.keys().any(|key| self.unsettled.awaits_copy(key)) {
+            return;
+        }
+        // Copies at different places would unsettle each other for as long as the keys are written.
+        let first = self.unsettled.stage(&write.touches[0].key);
+        if write.keys().any(|key| self.unsettled.stage(key) != first) {
+            for key in write.keys() {
+                self.unsettle(key);
+                if !self.unsettled.is_big(key) {
+                    self.unsettled.ask_again(key);
+                }
+            }
+        }
+    }
+
+    /// A copy from before the follower's writes of a cut have arrived would show its clients older values.
+    fn may_ask(&self) -> bool {
+        let is_caught_up = self.last_echo.is_some() && !self.has_unsent() && !self.flights.is_spilled();
+        self.may_copy && is_caught_up && self.questions.len() < QUESTIONS_MAX
+    }
+
+    pub(super) fn ask(&mut self) {
+        self.ask_big();
+        while self.may_ask() && self.unsettled.waiting() > 0 {
+            let is_full = self.unsettled.waiting() >= self.limits.question_keys;
+            if !is_full && self.now_ms.abs_diff(self.asked.1) < ASK_APART_MS {
+                return;
+            }
+            let keys = self.unsettled.ask(self.limits.question_keys, self.asked.0 + 1);
+            self.put_question(keys, false);
+        }
+    }
+
+    fn put_question(&mut self, keys: Vec<Bytes>, takes_big: bool) {
+        let number = self.asked.0 + 1;
+        self.asked = (number, self.now_ms);
+        self.questions.insert(number, (keys.clone(), None));
+        let relay = self.first[0].stamp.relay;
+        self.orders.push(Order::Ask(Question {
+            relay,
+            number,
+            keys,
+            takes_big,
+        }));
+    }
+
+    /// The keys that are unsettled now are to be copied, also if they are big.
+    pub fn order_big(&mut self) {
+        self.unsettled.order_big();
+    }
+
+    /// Whether a key of that order still waits for its copy.
+    pub fn has_big_order(&self) -> bool {
+        self.unsettled.has_order()
+    }
+
+    /// One at a time, and with a pause: the clients of the decider wait for each.
+    fn ask_big(&mut self) {
+        if self.may_ask()
+            && !self.questions.contains_key(&self.big_question)
+            && self.now_ms.abs_diff(self.big_answered_ms) >= BIG_APART_MS
+            && let Some(key) = self.unsettled.ask_big(self.asked.0 + 1)
+        {
+            self.put_question(vec![key], true);
+            self.big_question = self.asked.0;
+        }
+    }
+
+    /// The follower's writes in flight run again behind the copy: the decider will have them in that order.
+    pub(super) fn copy_at_fence(&mut self, number: u64, end: u64) {
+        let Some((keys, values)) = self.questions.remove(&number) else {
+            return;
+        };
+        if number == self.big_question {
+            self.big_answered_ms = self.now_ms;
+        }
+        let mut values = values.into_iter().flatten();
+        let mut in_flight = BTreeSet::new();
+        self.to_follower.push(Step::Run(Signal::Copies.command()));
+        for key in keys {
+            let value = values.next().filter(|value| self.can_copy(&key, value));
+            if self.unsettled.stage(&key) != Some(Stage::Asked(number)) {
+                continue;
+            }
+            match value.as_ref().and_then(|value| Write::of(value.command(&key)?)) {
+                Some(copy) => {
+                    self.to_follower.push_write(&copy);
+                    self.applied.add(&copy, end);
+                    in_flight.extend(self.flights.has(&key, self.echoed).then(|| key.clone()));
+                    self.unsettled.set_copied(key, end);
+                    self.counts.copied += 1;
+                }
+                None => match value {
+                    Some(Value::Big { elements, bytes }) => self.unsettled.set_big(key, elements, bytes),
+                    _ => self.unsettled.ask_again(&key),
+                },
+            }
+        }
+        if !in_flight.is_empty() && !defects::is_on(Mutation::CopyHidesWrites) {
+            let writes = self.flights.behind(self.echoed).flat_map(|flight| flight.writes());
+            let writes = writes.filter(|write| write.keys().any(|key| in_flight.contains(key)));
+            for write in writes.filter_map(|write| write.only(|touch| in_flight.contains(&touch.key))) {
+                self.to_follower.push_write(&write);
+            }
+        }
+        self.flush_to_follower();
+    }
+
+    /// Whether all that the follower has written to a key since the fence is known, and can run again.
+    fn can_copy(&self, key: &[u8], value: &Value) -> bool {
+        let (flying, applied) = (
+            self.flights.touched.get(key, self.echoed),
+            self.applied.get(key, self.judged),
+        );
+        let is_unclear = flying.is_some_and(|writes| writes.linked.max(writes.doubtful) > self.echoed);
+        let may_return = applied.is_some_and(|writes| writes.expired > self.judged);
+        // The decider may make the key before it gets the time.
+        let lacks_key = *value == Value::Absent && flying.is_some_and(|writes| writes.time > self.echoed);
+        !is_unclear && !lacks_key && !may_return && !self.flights.is_spilled()
+    }
+
+    pub(super) fn begin_filling(&mut self) {
+        let mark = &mut self.to_follower.mark;
+        (mark.filling, self.is_scanned) = (mark.filling.max(Filling::Yes), false);
+    }
+
+    /// Whether a filling takes more keys now: all of the decider, and all that the follower had when the relay began.
+    pub fn wants_keys(&self) -> bool {
+        let has_room = self.unsettled.unfilled() < QUESTIONS_MAX * self.limits.question_keys;
+        // Earlier writes of the follower make keys on the decider that the follower may have lost.
+        let has_earlier = self.began_at.is_some_and(|began_at| self.echoed >= began_at);
+        self.filling() != Filling::No && !self.is_scanned && has_earlier && self.may_ask() && has_room
+    }
+
+    pub fn take_keys(&mut self, keys: &[Bytes]) {
+        let of_clients = keys.iter().filter(|key| !is_own_key(key));
+        of_clients.for_each(|key| self.unsettled.add_unfilled(key));
+    }
+
+    pub fn end_of_keys(&mut self) {
+        self.is_scanned = true;
+    }
+
+    pub(super) fn end_filling(&mut self) {
+        if self.filling() != Filling::No && self.is_scanned && self.unsettled.unfilled() == 0 {
+            self.to_follower.mark.filling = Filling::No;
+            self.flush_to_follower();
+        }
+    }
+
+    /// Begins to watch keys that were found to differ, in place of the last ones. Only those count of which no write is under way.
+    pub fn watch(&mut self, keys: Vec<Bytes>) {
+        let is_quiet =
+            |key: &Bytes| !self.flights.has(key, self.echoed) && self.applied.get(key, self.judged).is_none();
+        let is_settled = |key: &Bytes| is_quiet(key) && self.unsettled.stage(key).is_none();
+        self.watched = keys.into_iter().filter(is_settled).collect();
+    }
+
+    /// Sends the follower a batch. Until its stream shows that, it may have writes that are not known, and the relay is behind.
+    pub fn test_stream(&mut self) {
+        self.stale_since_ms = Some(0);
+    }
+
+    pub(super) fn unwatch(&mut self, key: &[u8]) {
+        self.watched.remove(key);
+    }
+
+    /// Copies those of the watched keys that have differed without a write since, and returns them. Each is a defect.
+    pub fn repair(&mut self, mut differing: Vec<Bytes>) -> Vec<Bytes> {
+        let watched = std::mem::take(&mut self.watched);
+        let is_sure = self.is_current() && self.is_caught_up() && self.filling() == Filling::No;
+        differing.retain(|key| is_sure && watched.contains(key));
+        differing.iter().for_each(|key| self.unsettle(key));
+        differing
+    }
+
+    /// Whether both streams are read up to a moment ago.
+    pub fn is_caught_up(&self) -> bool {
+        self.last_echo.is_some() && !self.flights.is_spilled() && self.behind_ms() < 2 * super::sender::HELD_MS
+    }
+
+    pub fn unsettled_keys(&self) -> usize {
+        self.unsettled.len()
+    }
+
+    /// Whether the decider's stream has shown a batch of this relay.
+    pub fn has_echo(&self) -> bool {
+        self.last_echo.is_some()
+    }
+
+    pub fn big_count(&self) -> usize {
+        self.unsettled.big_count()
+    }
+
+    pub fn big_keys(&self) -> impl Iterator<Item = BigKey> {
+        self.unsettled.big()
+    }
+}

@@ -1,0 +1,318 @@
+//! Reads the decider's stream, which is the order of all writes: applies those of its clients to the follower, and finds those of the
+//! follower that have come back.
+
+use bytes::Bytes;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+
+use super::sender::HELD_MS;
+use super::{End, Order, Relay, Side};
+use crate::batch::Step;
+use crate::mark::{Filling, Mark, Stamp};
+use crate::signal::Signal;
+use crate::start::shared_until;
+use crate::touched::{Meeting, Name, Touched};
+use crate::units::{Item, Unit};
+
+/// Where a key has expired.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expired {
+    /// Before the follower's writes that are in flight.
+    Before,
+    /// In the middle of them.
+    Among,
+}
+
+impl Relay {
+    pub(super) fn handle_waiting(&mut self) {
+        while self.end.is_none() && self.to_follower.has_room(self.limits.window_bytes) {
+            let Some(unit) = self.waiting.front() else { break };
+            let fence = unit.items.iter().find_map(|item| match item {
+                Item::Signal(Signal::Fence { relay, number }) if *relay == self.first[0].stamp.relay => Some(*number),
+                _ => None,
+            });
+            if fence
+                .and_then(|number| self.questions.get(&number))
+                .is_some_and(|(_, values)| values.is_none())
+            {
+                break;
+            }
+            let Some(unit) = self.waiting.pop_front() else { break };
+            let end = unit.end;
+            match unit.mark().map(|mark| (mark.stamp, mark.applied)) {
+                Some((stamp, applied)) => self.take_echo(unit, stamp, applied),
+                None => unit.items.into_iter().for_each(|item| self.take_item(item, end)),
+            }
+            self.handled = end;
+            if let Some(number) = fence {
+                self.copy_at_fence(number, end);
+            } else if self.to_follower.is_full(self.limits.batch_bytes) {
+                self.flush_to_follower();
+            }
+        }
+    }
+
+    /// A batch that a relay has sent to the decider.
+    fn take_echo(&mut self, unit: Unit, stamp: Stamp, applied: u64) {
+        let is_own = stamp.relay == self.first[0].stamp.relay && stamp.batch > 0;
+        if !is_own && self.last_echo.is_some() {
+            self.end = Some(End::Replaced);
+        }
+        let (end, is_new) = (unit.end, unit.end > self.first[1].applied);
+        // The follower may have got these writes back while it decided.
+        let is_lost = |mark: &Mark| shared_until(&self.ids[1], &mark.id, mark.applied) < Some(mark.applied);
+        if self.straddled.is_some()
+            && unit
+                .mark()
+                .is_some_and(|mark| mark.term < self.first[0].term && is_lost(mark))
+        {
+            for item in &unit.items {
+                if let Item::Write(write) = item {
+                    self.count_if_straddled(write, end);
+                }
+            }
+        }
+        let is_unjudged = end > self.first[1].judged;
+        for item in unit.items.into_iter().filter(|_| is_unjudged) {
+            match item {
+                // The follower may have lost these writes, or has them in another order.
+                Item::Write(write) if !is_own => write.keys().for_each(|key| self.unsettle(key)),
+                Item::Expiry(key) | Item::Unnoted(key, _) | Item::Signal(Signal::Gone(key)) => {
+                    if is_new {
+                        self.take_expiry(&key, end, Expired::Among);
+                    }
+                    if !is_own {
+                        self.unsettle(&key);
+                    }
+                }
+                Item::Signal(Signal::Differs(key) | Signal::Deleted(key)) => self.unsettle(&key),
+                Item::Signal(Signal::Failed(words)) => self.orders.push(Order::Save(Side::Follower, words)),
+                Item::Signal(Signal::Unfit(name)) => self.count_unfit(&name),
+                Item::Names(names) => names.iter().for_each(|key| self.unsettle(key)),
+                _ => {}
+            }
+        }
+        if let Some(sent_ms) = is_own.then(|| self.to_decider.confirm(stamp.batch)).flatten() {
+            if self.flights.has_any(self.echoed) {
+                self.stale_since_ms.get_or_insert(self.now_ms);
+            }
+            (self.echoed, self.last_echo) = (applied, Some((sent_ms, end)));
+            self.round_trip_ms = self.now_ms.saturating_sub(sent_ms);
+            self.flights.release(self.echoed);
+        }
+    }
+
+    fn take_item(&mut self, item: Item, end: u64) {
+        let is_new = end > self.first[1].applied;
+        match item {
+            Item::Write(write) => self.take_write(&write, end),
+            Item::Unnoted(key, _) if !self.flights.has(&key, self.echoed) => {
+                self.take_write(&Write::deletion(key), end)
+            }
+            Item::Expiry(key) | Item::Unnoted(key, _) if is_new => self.take_expiry(&key, end, Expired::Before),
+            Item::Expiry(key) | Item::Unnoted(key, _) if end > self.first[1].judged => self.unsettle(&key),
+            Item::Emptied if self.last_echo.is_some() => self.end = Some(End::Emptied(Side::Decider)),
+            // It was filled again since, and the follower is from before that.
+            Item::Emptied if is_new => self.begin_filling(),
+            Item::Unfit(name) if is_new => self.count_unfit(&name),
+            _ => {}
+        }
+    }
+
+    fn take_write(&mut self, write: &Write, end: u64) {
+        self.count_if_straddled(write, end);
+        for touch in &write.touches {
+            self.unwatch(&touch.key);
+            let may_return = self
+                .applied
+                .get(&touch.key, self.judged)
+                .is_some_and(|writes| writes.expired > self.judged);
+            if may_return || self.flights.has(&touch.key, self.echoed) {
+                self.rivals.add_touch(touch, end);
+            }
+        }
+        if end <= self.first[1].applied {
+            // An earlier relay has applied it, and may not have seen the writes that it met.
+            let is_judged = end <= self.first[1].judged || defects::is_on(Mutation::RestartTrustsLastRelay);
+            return write.keys().filter(|_| !is_judged).for_each(|key| self.unsettle(key));
+        }
+        let meeting = |touch: &Touch| self.flights.meet(touch, self.echoed);
+        if write.touches.iter().all(|touch| meeting(touch) == Meeting::Free) {
+            self.pass_to_follower(write, end);
+        } else if write.reach != Reach::Own {
+            self.conflict(&write.touches[0].key, write, Side::Decider);
+            write.keys().for_each(|key| self.unsettle(key));
+        } else {
+            self.take_met_write(write, end);
+        }
+        self.follow_links(write);
+    }
+
+    /// A write that meets writes of the follower, which come behind it in the decider's order.
+    fn take_met_write(&mut self, write: &Write, end: u64) {
+        let meeting = |touch: &Touch| self.flights.meet(touch, self.echoed);
+        let conflicts = write.touches.iter().filter(|touch| meeting(touch) == Meeting::Conflict);
+        let conflicts = Vec::from_iter(conflicts.map(|touch| touch.key.clone()));
+        // Clients of the follower keep seeing their own writes, and an expired key is not made anew. Other writes are applied: a big
+        // key waits long for its copy.
+        let harms = |touch: &Touch| {
+            matches!(touch.way, Way::Replaces | Way::Edits) || self.flights.has_expiry(&touch.key, self.echoed)
+        };
+        let is_applied =
+            |touch: &Touch| meeting(touch) == Meeting::Free || meeting(touch) == Meeting::Conflict && !harms(touch);
+        let is_overwritten = |touch: &Touch| {
+            let old = self.sent_old.get(&touch.key, self.echoed);
+            old.is_some_and(|old| old.overwrites(touch, self.echoed)) || self.may_have_lost_before(touch, end)
+        };
+        let (applied, overwritten) = (
+            write.only(|touch| is_applied(touch) && !is_overwritten(touch)),
+            write.only(is_overwritten),
+        );
+        conflicts
+            .iter()
+            .for_each(|key| self.conflict(key, write, Side::Decider));
+        if let Some(applied) = applied {
+            self.pass_to_follower(&applied, end);
+        }
+        if let Some(overwritten) = overwritten {
+            self.write_again(&overwritten, end);
+        }
+    }
+
+    /// Whether an earlier relay may have sent an older write behind a replacing one of the decider.
+    fn may_have_lost_before(&self, touch: &Touch, end: u64) -> bool {
+        let sent = self.sent_before.get(&touch.key, self.echoed);
+        let sent = sent.filter(|writes| writes.overwrites(touch, self.echoed));
+        let sent_ms = sent.and_then(|writes| self.follower_times.latest_ms(writes.last_to(touch)));
+        let is_younger = sent_ms.is_some_and(|sent_ms| sent_ms + HELD_MS < self.decider_wrote_ms(end));
+        is_younger && matches!(touch.way, Way::Replaces | Way::Edits)
+    }
+
+    /// An older write of the follower was on its way already, and has overwritten this one. The follower makes it its own, and so sends it
+    /// again; unless it may have a still younger one by now.
+    fn write_again(&mut self, write: &Write, end: u64) {
+        let at_ms = self.decider_wrote_ms(end);
+        let has_later = |key: &Bytes| {
+            let last = |table: &Touched| table.get(key, self.echoed).map_or(0, |writes| writes.written);
+            self.flights.may_have_written(key)
+                || last(&self.flights.touched) > last(&self.sent_old).max(self.first[0].applied)
+        };
+        let is_fresh = self.now_ms.saturating_sub(at_ms) <= 2 * HELD_MS;
+        let may_return = (is_fresh || !write.keys().any(has_later)) && self.filling() == Filling::No;
+        if may_return && write.pieces().is_some() {
+            self.to_follower.push(Step::Run(
+                Signal::Own {
+                    basis: end,
+                    at_ms: at_ms.max(1),
+                }
+                .command(),
+            ));
+            self.to_follower.push_write(write);
+            self.to_follower.push(Step::Run(Signal::End.command()));
+            write.keys().for_each(|key| self.expect_return(key, end));
+        } else {
+            self.orders.push(Order::Save(Side::Decider, write.words.clone()));
+        }
+        write.keys().for_each(|key| self.unsettle(key));
+    }
+
+    fn pass_to_follower(&mut self, write: &Write, end: u64) {
+        if !self.to_follower.push_write(write) {
+            return write.keys().for_each(|key| self.unsettle(key));
+        }
+        self.counts.passed[1] += 1;
+        self.applied.add(write, end);
+        if write.reach == Reach::Linked {
+            self.applied_links.push_back((end, write.keys().cloned().collect()));
+        }
+    }
+
+    fn count_if_straddled(&mut self, write: &Write, end: u64) {
+        let straddled = self
+            .straddled
+            .as_mut()
+            .filter(|batch| end > batch.kept.start && end <= batch.kept.end);
+        let Some(commands) = straddled.and_then(|batch| batch.commands.as_mut()) else {
+            return;
+        };
+        // A part of it may have been applied, with another key first.
+        let mut keys = Vec::from_iter(write.keys());
+        keys.dedup();
+        let pieces = write.pieces().map_or(0, |pieces| pieces.len());
+        for key in keys {
+            *commands.entry(Name::from_slice(key)).or_default() += pieces;
+        }
+    }
+
+    /// An expiry removes no key that lives on the follower: that one is given back.
+    fn take_expiry(&mut self, key: &Bytes, end: u64, place: Expired) {
+        self.unwatch(key);
+        let since = self.echoed;
+        let writes = self.flights.touched.get(key, since);
+        let is_spilled = self.flights.may_have_written(key);
+        let last = writes.map_or(0, |writes| writes.written).max(since);
+        let whole = Touch {
+            key: key.clone(),
+            part: Part::Whole,
+            way: Way::Changes,
+        };
+        let (is_linked, is_deleted) = writes.map_or((false, false), |writes| {
+            (writes.linked > since, writes.deleted == last && last > since)
+        });
+        let is_replaced = place == Expired::Before && self.flights.meet(&whole, since) == Meeting::Covered;
+        // The decider's clock is ahead: a key that is given back again would expire again.
+        let was_returned =
+            place == Expired::Among && writes.is_some_and(|writes| writes.returned == last && last > since);
+        let step = match (last > since || is_spilled, self.filling()) {
+            _ if defects::is_on(Mutation::ExpiryPassedOn) => Some(Step::Run(Write::deletion(key.clone()).words)),
+            (_, Filling::Yes | Filling::Saving) => return self.unsettle(key),
+            (true, _) if is_replaced || is_deleted && !is_spilled => None,
+            (true, _) if was_returned => return self.unsettle(key),
+            (true, _) => Some(Step::GiveBack(key.clone(), end)),
+            (false, _) if self.unsettled.is_big(key) => Some(Step::Run(Write::deletion(key.clone()).words)),
+            // It may have a time that the decider has replaced.
+            (false, _) if self.unsettled.awaits_copy(key) => {
+                self.expect_return(key, end);
+                self.applied.entry(key, end).held_expiry = end;
+                self.stale_since_ms.get_or_insert(self.now_ms);
+                None
+            }
+            (false, _) => Some(Step::Expire(key.clone(), end)),
+        };
+        if let Some(step) = step {
+            self.to_follower.push(step);
+            self.expect_return(key, end);
+        }
+        if is_linked || self.unsettled.is_big(key) {
+            self.unsettle(key);
+            self.unsettled.ask_again(key);
+        }
+    }
+
+    /// A client of the follower has given a key a time before the follower knew of its expiry, which was left to a copy.
+    pub(super) fn expire_if_held(&mut self, key: &Bytes) {
+        let held = self
+            .applied
+            .get(key, self.judged)
+            .map_or(0, |writes| writes.held_expiry);
+        if held > self.judged {
+            self.applied.entry(key, held).held_expiry = 0;
+            self.to_follower.push(Step::Expire(key.clone(), held));
+            // An earlier batch may name the byte that was handled last.
+            self.expect_return(key, self.handled + 1);
+        }
+    }
+
+    /// The follower may write a key as its own in the batch with this byte.
+    fn expect_return(&mut self, key: &Bytes, end: u64) {
+        self.applied.add_touch(
+            &Touch {
+                key: key.clone(),
+                part: Part::Whole,
+                way: Way::Changes,
+            },
+            end,
+        );
+        self.applied.entry(key, end).expired = end;
+    }
+}

@@ -1,0 +1,193 @@
+//! The follower's writes that have not come back in the decider's stream.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+
+use crate::filter::KeyFilter;
+use crate::touched::{Meeting, Touched};
+
+/// What a write costs in memory beside its words.
+const ENTRY_BYTES: usize = 600;
+
+/// Who made a write in the follower's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Author {
+    Client,
+    /// The relay: see [`Signal::Own`](crate::Signal::Own).
+    Relay {
+        basis: u64,
+        at_ms: u64,
+    },
+    /// A client of the decider, which has lost the write in a failover.
+    FormerDecider,
+}
+
+#[derive(Debug)]
+pub(super) enum Outgoing {
+    Write(Write, Author),
+    Expiry(Bytes),
+    /// A deletion that may be an expiry.
+    Unnoted(Bytes),
+}
+
+/// What the decider is to get of one unit.
+#[derive(Debug)]
+pub(super) struct Flight {
+    pub(super) end: u64,
+    /// The follower had the decider's writes up to this byte.
+    pub(super) seen: u64,
+    /// When it was written, unless a note tells.
+    pub(super) written_ms: u64,
+    pub(super) items: Vec<Outgoing>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Flights {
+    queue: VecDeque<Arc<Flight>>,
+    bytes: usize,
+    pub(super) touched: Touched,
+    /// The flights up to this byte have left the memory, and only their keys are known.
+    spilled_to: u64,
+    written: KeyFilter,
+    expired: KeyFilter,
+}
+
+impl Outgoing {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES
+            + match self {
+                Self::Write(write, _) => write.bytes(),
+                Self::Expiry(key) | Self::Unnoted(key) => key.len(),
+            }
+    }
+}
+
+impl Flight {
+    fn bytes(&self) -> usize {
+        self.items.iter().map(Outgoing::bytes).sum()
+    }
+
+    pub(super) fn writes(&self) -> impl Iterator<Item = &Write> {
+        self.items.iter().filter_map(|item| match item {
+            Outgoing::Write(write, _) => Some(write),
+            _ => None,
+        })
+    }
+}
+
+impl Flights {
+    /// `was_sent`: an earlier relay has sent or dropped it.
+    pub(super) fn push(&mut self, flight: Flight, was_sent: bool) {
+        let end = flight.end;
+        for item in &flight.items {
+            match item {
+                Outgoing::Write(write, author) => {
+                    self.touched.add(write, end);
+                    let is_doubtful = was_sent || *author == Author::FormerDecider;
+                    let is_returned = matches!(author, Author::Relay { at_ms: 0, .. });
+                    for key in write.keys().filter(|_| is_doubtful || is_returned) {
+                        let writes = self.touched.entry(key, end);
+                        *if is_doubtful {
+                            &mut writes.doubtful
+                        } else {
+                            &mut writes.returned
+                        } = end;
+                    }
+                }
+                Outgoing::Expiry(key) => self.touched.entry(key, end).expired = end,
+                Outgoing::Unnoted(key) => {
+                    self.touched.add(&Write::deletion(key.clone()), end);
+                    self.touched.entry(key, end).doubtful = end;
+                }
+            }
+        }
+        self.bytes += flight.bytes();
+        self.queue.push_back(Arc::new(flight));
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Keeps only the keys of all flights. Returns those of writes whose keys depend on each other.
+    pub(super) fn spill(&mut self) -> Vec<Bytes> {
+        let mut linked = Vec::new();
+        for flight in self.queue.drain(..) {
+            self.spilled_to = flight.end;
+            for item in &flight.items {
+                match item {
+                    Outgoing::Write(write, _) => {
+                        write.keys().for_each(|key| self.written.add(key));
+                        linked.extend(write.keys().filter(|_| write.reach != Reach::Own).cloned());
+                    }
+                    Outgoing::Expiry(key) => self.expired.add(key),
+                    Outgoing::Unnoted(key) => self.written.add(key),
+                }
+            }
+        }
+        (self.bytes, self.touched) = (0, Touched::default());
+        linked
+    }
+
+    pub(super) fn is_spilled(&self) -> bool {
+        self.spilled_to > 0
+    }
+
+    pub(super) fn spilled_to(&self) -> u64 {
+        self.spilled_to
+    }
+
+    pub(super) fn may_have_written(&self, key: &[u8]) -> bool {
+        self.written.has(key)
+    }
+
+    /// Whether anything is in flight on a key.
+    pub(super) fn has(&self, key: &[u8], echoed: u64) -> bool {
+        self.touched.get(key, echoed).is_some() || self.written.has(key) || self.expired.has(key)
+    }
+
+    pub(super) fn has_expiry(&self, key: &[u8], echoed: u64) -> bool {
+        self.touched
+            .get(key, echoed)
+            .is_some_and(|writes| writes.expired > echoed)
+            || self.expired.has(key)
+    }
+
+    pub(super) fn has_any(&self, echoed: u64) -> bool {
+        self.spilled_to > echoed || self.queue.back().is_some_and(|last| last.end > echoed)
+    }
+
+    /// Whether there is a flight behind one byte, up to another one.
+    pub(super) fn has_between(&self, behind: u64, last: u64) -> bool {
+        behind < last.min(self.spilled_to) || self.behind(behind).next().is_some_and(|first| first.end <= last)
+    }
+
+    /// How a write of the decider stands to the flights.
+    pub(super) fn meet(&self, touch: &Touch, echoed: u64) -> Meeting {
+        let replaces_all = touch.part == Part::Whole && touch.way == Way::Replaces;
+        match self.written.has(&touch.key) || !replaces_all && self.expired.has(&touch.key) {
+            true => Meeting::Conflict,
+            false => self.touched.meet(touch, echoed),
+        }
+    }
+
+    /// The flights in memory behind a byte.
+    pub(super) fn behind(&self, byte: u64) -> impl Iterator<Item = &Arc<Flight>> {
+        self.queue
+            .range(self.queue.partition_point(|flight| flight.end <= byte)..)
+    }
+
+    pub(super) fn release(&mut self, echoed: u64) {
+        while let Some(first) = self.queue.front().filter(|first| first.end <= echoed) {
+            self.bytes -= first.bytes();
+            self.queue.pop_front();
+        }
+        self.touched.sweep(echoed);
+        if self.is_spilled() && self.spilled_to <= echoed {
+            (self.spilled_to, self.written, self.expired) = Default::default();
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Reads the follower's stream: what the decider is to get, and which writes met those of the decider on their way.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::writes::{Part, Reach, Touch, Write};
+use cfgserver_state::keepers::Ids;
+
+use super::flights::{Author, Flight, Outgoing};
+use super::sender::HELD_MS;
+use super::{End, Order, Relay, Side};
+use crate::mark::Filling;
+use crate::signal::Signal;
+use crate::start::shared_until;
+use crate::touched::{Meeting, Name};
+use crate::units::{Item, Unit};
+
+/// Sorts the items of the follower's units.
+#[derive(Debug)]
+pub(super) struct Classifier {
+    /// The follower has the decider's writes up to this byte.
+    pub(super) seen: u64,
+}
+
+/// A unit of the follower, sorted.
+pub(super) struct Classified {
+    pub(super) flight: Flight,
+    /// Keys that may differ.
+    doubted: Vec<Bytes>,
+    /// It is a batch of the decider's writes behind this byte, and the decider may have lost them.
+    lost_behind: Option<u64>,
+}
+
+/// The first batch with writes that the decider has lost. It may have the first ones of them.
+#[derive(Debug)]
+pub(super) struct Straddled {
+    /// Its place in the follower's stream.
+    pub(super) end: u64,
+    /// The bytes of it that the decider has.
+    pub(super) kept: std::ops::Range<u64>,
+    /// How many commands for each key are among those. `None` if they cannot be read any more.
+    pub(super) commands: Option<BTreeMap<Name, usize>>,
+}
+
+impl Classifier {
+    pub(super) fn new(seen: u64) -> Self {
+        Self { seen }
+    }
+
+    pub(super) fn classify(&mut self, unit: Unit, ids: &Ids, written_ms: u64) -> Classified {
+        let before = self.seen;
+        let shared = unit
+            .mark()
+            .map(|mark| (shared_until(ids, &mark.id, mark.applied), mark.applied));
+        let (is_batch, is_kept) = (
+            shared.is_some(),
+            shared.is_none_or(|(shared, applied)| shared == Some(applied)),
+        );
+        // Of an unknown history nothing is sent again: the decider may have it.
+        let mut is_lost = !is_kept && shared.is_some_and(|(shared, _)| shared.is_some());
+        self.seen = shared.and_then(|(shared, _)| shared).unwrap_or(before);
+        let (mut doubted, mut own) = (Vec::new(), None);
+        let mut items = Vec::with_capacity(if is_batch { 0 } else { unit.items.len() });
+        for item in unit.items {
+            let write = match item {
+                Item::Write(write) => write,
+                Item::Signal(Signal::Deleted(key)) => Write::deletion(key),
+                other => {
+                    match other {
+                        Item::Unnoted(key, _) if !is_batch => items.push(Outgoing::Unnoted(key)),
+                        Item::Expiry(key) | Item::Unnoted(key, _) | Item::Signal(Signal::Gone(key)) => {
+                            doubted.extend((!is_kept).then(|| key.clone()));
+                            items.push(Outgoing::Expiry(key));
+                        }
+                        Item::Signal(Signal::Differs(key)) => doubted.push(key),
+                        Item::Signal(Signal::Own { basis, at_ms }) => {
+                            own = Some(Author::Relay {
+                                basis: basis.min(self.seen),
+                                at_ms,
+                            });
+                        }
+                        Item::Signal(Signal::End) => own = None,
+                        Item::Signal(Signal::Copies) => is_lost = false,
+                        Item::Names(names) if !is_kept => doubted.extend(names),
+                        _ => {}
+                    }
+                    continue;
+                }
+            };
+            doubted.extend(write.keys().filter(|_| !is_kept).cloned());
+            let author = match own {
+                _ if !is_batch || defects::is_on(Mutation::BatchesComeBack) => Some(Author::Client),
+                None => is_lost.then_some(Author::FormerDecider),
+                own => own,
+            };
+            items.extend(author.map(|author| Outgoing::Write(write, author)));
+        }
+        let flight = Flight {
+            end: unit.end,
+            seen: self.seen,
+            written_ms,
+            items,
+        };
+        Classified {
+            flight,
+            doubted,
+            lost_behind: (!is_kept).then_some(before),
+        }
+    }
+}
+
+impl Relay {
+    /// Takes the next unit of the follower's stream.
+    pub fn take_follower(&mut self, unit: Unit, now_ms: u64) {
+        self.now_ms = now_ms;
+        let mark = unit.mark().map(|mark| (mark.stamp, mark.applied, mark.filling));
+        self.look_through(&unit);
+        // A reader that was behind a moment ago still is.
+        let (lag_ms, seen_ms) = self.scout_lag;
+        let written_ms = now_ms - lag_ms.saturating_sub(now_ms.abs_diff(seen_ms)).min(now_ms);
+        let Classified {
+            mut flight,
+            doubted,
+            lost_behind,
+        } = self.scout.classify(unit, &self.ids[0], written_ms);
+        self.scouted = flight.end;
+        let was_sent = flight.end <= self.first[0].applied;
+        if let Some(behind) = lost_behind {
+            self.take_lost_batch(
+                &flight,
+                behind,
+                mark.is_some_and(|(.., filling)| filling != Filling::No),
+            );
+        }
+        if was_sent {
+            flight
+                .writes()
+                .for_each(|write| self.sent_before.add(write, flight.end));
+        } else {
+            flight.items.retain_mut(|item| self.keep_unbeaten(item));
+        }
+        for item in &flight.items {
+            self.judge(item, was_sent);
+        }
+        let linked = flight.writes().filter(|write| write.reach == Reach::Linked);
+        let linked = Vec::from_iter(linked.flat_map(Write::keys).cloned());
+        if !flight.items.is_empty() {
+            self.flights.push(flight, was_sent);
+        }
+        // A later write of the unit may have unsettled the source of an earlier one.
+        self.spread(Vec::from_iter(
+            linked.into_iter().filter(|key| self.unsettled.awaits_copy(key)),
+        ));
+        doubted.iter().for_each(|key| self.unsettle(key));
+        if self.flights.bytes() > self.limits.flight_bytes {
+            self.flights.spill().iter().for_each(|key| self.unsettle(key));
+        }
+        match mark {
+            Some((stamp, applied, _)) if stamp.relay == self.first[1].stamp.relay && stamp.batch > 0 => {
+                self.began_at.get_or_insert(self.scouted);
+                self.to_follower.confirm(stamp.batch);
+                if self.applied.has_any(self.judged) || self.judged < self.first[1].applied {
+                    self.stale_since_ms.get_or_insert(now_ms);
+                }
+                self.judged = applied;
+                self.unsettled.confirm(applied);
+            }
+            Some(_) if self.began_at.is_some() => self.end = Some(End::Replaced),
+            _ => {}
+        }
+    }
+
+    fn look_through(&mut self, unit: &Unit) {
+        for item in &unit.items {
+            match item {
+                Item::Signal(Signal::Note(note)) => {
+                    self.follower_times.take(note);
+                    self.scout_lag = (self.now_ms.saturating_sub(note.last_ms), self.now_ms);
+                }
+                Item::Emptied if self.began_at.is_some() => self.end = Some(End::Emptied(Side::Follower)),
+                Item::Unfit(name) if self.began_at.is_some() => self.count_unfit(name),
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn count_unfit(&mut self, name: &[u8]) {
+        let name = String::from_utf8_lossy(name).to_uppercase();
+        *self.counts.unfit.entry(name).or_default() += 1;
+    }
+
+    fn take_lost_batch(&mut self, flight: &Flight, behind: u64, was_filling: bool) {
+        if was_filling {
+            // Keys that the decider had deleted were not copied, and it has them again.
+            self.begin_filling();
+        }
+        if behind < flight.seen && !defects::is_on(Mutation::PartOfBatchSentAgain) {
+            let can_be_read = self.read_behind <= behind;
+            self.straddled = Some(Straddled {
+                end: flight.end,
+                kept: behind..flight.seen,
+                commands: can_be_read.then(BTreeMap::new),
+            });
+        }
+    }
+
+    /// A write that the relay has made again is not sent where a client has made a younger one just before it. Returns whether a part is left.
+    fn keep_unbeaten(&mut self, item: &mut Outgoing) -> bool {
+        let Outgoing::Write(write, Author::Relay { at_ms: at_ms @ 1.., .. }) = item else {
+            return true;
+        };
+        let is_beaten = |touch: &Touch| {
+            let last = self
+                .flights
+                .touched
+                .get(&touch.key, self.echoed)
+                .map(|writes| writes.last_to(touch));
+            let last = last.filter(|last| *last > self.echoed);
+            last.is_some_and(|last| self.follower_times.latest_ms(last).unwrap_or(self.now_ms) > *at_ms + HELD_MS)
+        };
+        let (Some(beaten), rest) = (write.only(is_beaten), write.only(|touch| !is_beaten(touch))) else {
+            return true;
+        };
+        beaten.keys().for_each(|key| self.unsettle(key));
+        self.orders.push(Order::Save(Side::Decider, beaten.words));
+        rest.map(|rest| *write = rest).is_some()
+    }
+
+    /// Compares an item with the decider's writes that the follower had not applied yet when it was made.
+    fn judge(&mut self, item: &Outgoing, was_sent: bool) {
+        let deletion;
+        let write = match item {
+            Outgoing::Write(write, _) => write,
+            Outgoing::Unnoted(key) => {
+                deletion = Write::deletion(key.clone());
+                &deletion
+            }
+            Outgoing::Expiry(key) => {
+                self.unwatch(key);
+                // With a new time it lives on the decider. The probe would tell too late to hold a hand-over back.
+                let may_differ = self
+                    .applied
+                    .get(key, self.judged)
+                    .is_some_and(|writes| writes.linked.max(writes.time) > self.judged);
+                if was_sent || may_differ {
+                    self.unsettle(key);
+                }
+                return;
+            }
+        };
+        write.keys().for_each(|key| self.unwatch(key));
+        let timed = write.touches.iter().filter(|touch| touch.part == Part::Time);
+        timed.for_each(|touch| self.expire_if_held(&touch.key));
+        let meets = |touch: &&_| self.applied.meet(touch, self.judged) != Meeting::Free;
+        let met = Vec::from_iter(write.touches.iter().filter(meets).map(|touch| touch.key.clone()));
+        for key in met
+            .iter()
+            .filter(|_| !defects::is_on(Mutation::CrossingWritesUnnoticed))
+        {
+            self.conflict(key, write, Side::Follower);
+        }
+        if was_sent || !met.is_empty() && write.reach != Reach::Own {
+            write.keys().for_each(|key| self.unsettle(key));
+        }
+        self.follow_links(write);
+    }
+}

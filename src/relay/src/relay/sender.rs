@@ -1,0 +1,200 @@
+//! Sends the follower's writes to the decider. One that was held up waits until the decider's stream is read, and is dropped if the
+//! decider has a younger write to the same thing.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+
+use super::flights::{Author, Flight, Outgoing};
+use super::{HEARTBEAT_MS, Order, Relay, Side};
+use crate::batch::Step;
+use crate::noter::NOTE_EVERY_MS;
+use crate::units::Unit;
+
+/// A write that is older was held up.
+pub(super) const HELD_MS: u64 = 500;
+/// The decider's stream counts as read if it has shown a batch that was sent so lately.
+const CURRENT_MS: u64 = 1_000;
+/// While that matters, it gets a batch at least so often.
+const PROBE_MS: u64 = 250;
+
+impl Relay {
+    pub(super) fn is_current(&self) -> bool {
+        self.last_echo
+            .is_some_and(|(sent_ms, _)| self.now_ms.abs_diff(sent_ms) < CURRENT_MS)
+    }
+
+    pub(super) fn has_unsent(&self) -> bool {
+        self.sent < self.flights.spilled_to() || self.flights.behind(self.sent).next().is_some()
+    }
+
+    /// Whether something waits for the decider's stream to be current.
+    pub(super) fn needs_echoes(&self) -> bool {
+        self.has_unsent() || self.hands_over || !self.watched.is_empty()
+    }
+
+    /// The byte behind which the follower's stream has to be read a second time, while that is so.
+    pub fn backlog_behind(&self) -> Option<u64> {
+        (self.sent < self.flights.spilled_to()).then_some(self.sent)
+    }
+
+    /// Whether [`Relay::take_backlog`] takes a unit now.
+    pub fn wants_backlog(&self) -> bool {
+        let may_send = self.end.is_none() && self.is_current() && self.to_decider.has_room(self.limits.window_bytes);
+        may_send && self.backlog_behind().is_some()
+    }
+
+    /// Takes the next unit of the second reading.
+    pub fn take_backlog(&mut self, unit: Unit) {
+        if unit.end > self.sent {
+            let flight = self.backlog.classify(unit, &self.ids[0], self.now_ms).flight;
+            self.send_flight(&flight);
+        }
+    }
+
+    pub(super) fn send(&mut self) {
+        while self.backlog_behind().is_none() && self.to_decider.has_room(self.limits.window_bytes) {
+            let Some(flight) = self.flights.behind(self.sent).next() else {
+                (self.sent, self.backlog.seen) = (self.sent.max(self.scouted), self.scout.seen);
+                break;
+            };
+            let is_old = |item: &Outgoing| self.held_since_ms(flight, item).is_some();
+            if !self.is_current() && flight.items.iter().any(is_old) {
+                break;
+            }
+            self.send_flight(&Arc::clone(flight));
+        }
+        let pause_ms = if self.needs_echoes() { PROBE_MS } else { HEARTBEAT_MS };
+        let is_due = self.now_ms.abs_diff(self.to_decider.sent_ms) >= pause_ms;
+        // Writes that were dropped are in flight until a batch has come back, too.
+        let has_flights = self.flights.has_between(self.to_decider.mark.applied, self.sent);
+        let is_first = self
+            .began_at
+            .is_some_and(|began_at| (self.to_decider.mark.applied + 1..=self.sent).contains(&began_at));
+        if self.to_decider.has_steps()
+            || has_flights
+            || is_first
+            || is_due && self.to_decider.has_room(self.limits.window_bytes)
+        {
+            self.flush_to_decider();
+        }
+    }
+
+    fn flush_to_decider(&mut self) {
+        let mark = &mut self.to_decider.mark;
+        (mark.applied, mark.judged, mark.confirmed) = (self.sent, self.echoed, self.backlog.seen);
+        let batch = self.to_decider.close(Vec::new(), self.now_ms);
+        self.orders.push(Order::Apply(Side::Decider, batch));
+    }
+
+    /// The latest moment at which an item was written, if it was held up.
+    fn held_since_ms(&self, flight: &Flight, item: &Outgoing) -> Option<u64> {
+        let at_ms = match item {
+            Outgoing::Write(_, Author::Relay { at_ms, .. }) => *at_ms,
+            _ => self.follower_times.latest_ms(flight.end).unwrap_or(flight.written_ms),
+        };
+        let is_of_earlier_time =
+            self.began_at.is_none_or(|began_at| flight.end < began_at) || flight.end <= self.flights.spilled_to();
+        (is_of_earlier_time || self.now_ms.saturating_sub(at_ms) > HELD_MS).then_some(at_ms)
+    }
+
+    fn send_flight(&mut self, flight: &Flight) {
+        for item in &flight.items {
+            let held_ms = self.held_since_ms(flight, item);
+            match item {
+                Outgoing::Write(write, Author::FormerDecider) if self.has_kept(flight, write) => {}
+                Outgoing::Write(write, Author::Relay { basis, .. }) => {
+                    self.send_write(write, flight.end, *basis, held_ms)
+                }
+                Outgoing::Write(write, _) => self.send_write(write, flight.end, flight.seen, held_ms),
+                Outgoing::Expiry(key) if defects::is_on(Mutation::ExpiryPassedOn) => {
+                    self.to_decider.push_write(&Write::deletion(key.clone()));
+                }
+                Outgoing::Expiry(key) => self.to_decider.push(Step::Probe(key.clone())),
+                // As an expiry it must not remove what the decider has written meanwhile.
+                Outgoing::Unnoted(key) if self.rivals.get(key, flight.seen).is_some() => self.unsettle(key),
+                Outgoing::Unnoted(key) => {
+                    self.send_write(&Write::deletion(key.clone()), flight.end, flight.seen, held_ms)
+                }
+            }
+        }
+        (self.sent, self.backlog.seen) = (flight.end, flight.seen);
+        if self.to_decider.is_full(self.limits.batch_bytes) {
+            self.flush_to_decider();
+        }
+    }
+
+    /// Whether the decider has a write of the batch that it has lost in part. The commands for a key are in the same order on both
+    /// sides, so that counting them tells. One that had no effect on the follower makes a write count as kept: none is applied twice.
+    fn has_kept(&mut self, flight: &Flight, write: &Write) -> bool {
+        let Some(straddled) = self.straddled.as_mut().filter(|straddled| straddled.end == flight.end) else {
+            return false;
+        };
+        let Some(commands) = &mut straddled.commands else {
+            return true;
+        };
+        let left = commands.get_mut(&write.touches[0].key[..]).filter(|left| **left > 0);
+        left.map(|left| *left -= 1).is_some()
+    }
+
+    /// `seen`: the write was made before the follower had the decider's writes behind this byte.
+    fn send_write(&mut self, write: &Write, end: u64, seen: u64, held_ms: Option<u64>) {
+        let Some(at_ms) = held_ms.filter(|_| write.reach == Reach::Own && !defects::is_on(Mutation::OlderWriteWins))
+        else {
+            return self.pass_to_decider(write, end);
+        };
+        let is_younger = |byte: u64| byte > seen && self.decider_wrote_ms(byte) > at_ms;
+        let replaces = |touch: &Touch| matches!(touch.way, Way::Replaces | Way::Edits);
+        let rivals = |touch: &Touch| self.rivals.get(&touch.key, seen).filter(|_| replaces(touch));
+        let is_late = |touch: &Touch| rivals(touch).is_some_and(|rivals| is_younger(rivals.last_to(touch)));
+        let first = &write.touches[0];
+        let has_late_time =
+            write.is("SET") && first.part == Part::Whole && rivals(first).is_some_and(|rivals| is_younger(rivals.time));
+        let (late, mut rest) = (write.only(is_late), write.only(|touch| !is_late(touch)));
+        if let Some(late) = late {
+            late.keys().for_each(|key| self.drop_write(key, end));
+            self.orders.push(Order::Save(Side::Follower, late.words));
+        }
+        if has_late_time && rest.is_some() {
+            let options = [&b"KEEPTTL"[..], b"XX"].map(Bytes::from_static);
+            rest = Write::of([&write.words[..3], &options].concat());
+            self.drop_write(&first.key, end);
+        }
+        if let Some(rest) = rest {
+            let replacing = rest.touches.iter().filter(|touch| replaces(touch));
+            replacing.for_each(|touch| self.sent_old.add_touch(touch, end));
+            self.pass_to_decider(&rest, end);
+        }
+    }
+
+    /// The decider does not get a write to this key as the follower has applied it.
+    fn drop_write(&mut self, key: &[u8], end: u64) {
+        let writes = self.flights.touched.entry(key, end);
+        writes.doubtful = writes.doubtful.max(end);
+        self.unsettle(key);
+    }
+
+    fn pass_to_decider(&mut self, write: &Write, end: u64) {
+        if self.to_decider.push_write(write) {
+            self.counts.passed[0] += 1;
+        } else {
+            write.keys().for_each(|key| self.drop_write(key, end));
+            self.orders.push(Order::Save(Side::Follower, write.words.clone()));
+        }
+    }
+
+    /// The earliest moment at which the decider can have written a byte.
+    pub(super) fn decider_wrote_ms(&self, byte: u64) -> u64 {
+        let by_echo = match self.last_echo {
+            Some((sent_ms, place)) if byte > place => sent_ms,
+            // An earlier write would have its note by now.
+            Some((sent_ms, _)) if self.decider_times.latest_ms(byte).is_none() => {
+                sent_ms.saturating_sub(2 * NOTE_EVERY_MS)
+            }
+            _ => 0,
+        };
+        self.decider_times.earliest_ms(byte).max(by_echo)
+    }
+}

@@ -1,0 +1,284 @@
+//! The keys that may differ between the two sides, and how far their copies are.
+//!
+//! ```text
+//! waiting -> asked for -> copied -> seen in the follower's stream: settled
+//!    ^           |<-> big     |
+//!    \------------------------/ another conflict
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::Side;
+use crate::batch::Step;
+use crate::mark::UNSETTLED;
+
+const NAMES_AT_ONCE: usize = 1_000;
+/// One order reads a big key so often. Writes in flight can spoil each copy, and each blocks the decider.
+const BIG_TRIES: u8 = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Waiting,
+    /// In the question with this number.
+    Asked(u64),
+    /// At this byte of the decider's stream.
+    Copied(u64),
+    Big,
+}
+
+/// Concurrent writes to one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Conflict {
+    pub key: Bytes,
+    /// The command that met one of the other side, and its side.
+    pub command: String,
+    pub side: Side,
+    pub at_ms: u64,
+}
+
+/// A key that is too big to be copied by itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BigKey {
+    pub key: Bytes,
+    pub elements: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug)]
+struct Size {
+    elements: u64,
+    bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Unsettled {
+    stages: BTreeMap<Bytes, Stage>,
+    waiting: VecDeque<Bytes>,
+    copied: VecDeque<(u64, Bytes)>,
+    /// Keys that were found big and have had no copy since, at any stage.
+    big: BTreeMap<Bytes, Size>,
+    /// The keys of the last order to copy big ones that are not settled yet, and how often each may still be read.
+    tries: BTreeMap<Bytes, u8>,
+    /// Those that are at the stage `Big`, and have tries left.
+    ordered: BTreeSet<Bytes>,
+    /// Keys of a filling that have had no copy yet.
+    unfilled: BTreeSet<Bytes>,
+    /// Whether the follower's set is to have a name, where it may be otherwise now.
+    news: BTreeMap<Bytes, bool>,
+}
+
+impl Unsettled {
+    pub(super) fn new(names: Vec<Bytes>) -> Self {
+        let mut unsettled = Self::default();
+        names.iter().for_each(|name| _ = unsettled.add(name));
+        unsettled.news.clear();
+        unsettled
+    }
+
+    pub(super) fn stage(&self, key: &[u8]) -> Option<Stage> {
+        self.stages.get(key).copied()
+    }
+
+    pub(super) fn is_big(&self, key: &[u8]) -> bool {
+        self.big.contains_key(key) && self.stage(key) == Some(Stage::Big)
+    }
+
+    pub(super) fn awaits_copy(&self, key: &[u8]) -> bool {
+        self.stage(key).is_some_and(|stage| !matches!(stage, Stage::Copied(_)))
+    }
+
+    /// Returns whether the key was equal on both sides, or about to be.
+    pub(super) fn add(&mut self, key: &[u8]) -> bool {
+        let stage = self.stage(key);
+        if !matches!(stage, None | Some(Stage::Copied(_))) {
+            return false;
+        }
+        let key = Bytes::copy_from_slice(key);
+        if stage.is_none() {
+            self.news.insert(key.clone(), true);
+        }
+        self.stages.insert(key.clone(), Stage::Waiting);
+        self.waiting.push_back(key);
+        true
+    }
+
+    pub(super) fn add_unfilled(&mut self, key: &[u8]) {
+        self.add(key);
+        if let Some((key, Stage::Waiting | Stage::Asked(_))) = self.stages.get_key_value(key) {
+            self.unfilled.insert(key.clone());
+        }
+    }
+
+    /// A key that is asked for, or big, waits for another question.
+    pub(super) fn ask_again(&mut self, key: &[u8]) {
+        if let Some((key, Stage::Asked(_) | Stage::Big)) = self.stages.get_key_value(key) {
+            let key = key.clone();
+            self.ordered.remove(&key);
+            self.stages.insert(key.clone(), Stage::Waiting);
+            self.waiting.push_back(key);
+        }
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
+    pub(super) fn ask(&mut self, count: usize, number: u64) -> Vec<Bytes> {
+        let keys = Vec::from_iter(self.waiting.drain(..count.min(self.waiting.len())));
+        self.stages
+            .extend(keys.iter().map(|key| (key.clone(), Stage::Asked(number))));
+        keys
+    }
+
+    /// A new relay does not know yet which of its keys are big.
+    pub(super) fn order_big(&mut self) {
+        let keys = self.stages.keys().filter(|key| self.awaits_copy(key));
+        self.tries = keys.map(|key| (key.clone(), BIG_TRIES)).collect();
+        self.ordered = self.big.keys().filter(|key| self.is_big(key)).cloned().collect();
+    }
+
+    pub(super) fn has_order(&self) -> bool {
+        !self.tries.is_empty()
+    }
+
+    pub(super) fn ask_big(&mut self, number: u64) -> Option<Bytes> {
+        let key = self.ordered.pop_first()?;
+        *self.tries.get_mut(&key)? -= 1;
+        self.stages.insert(key.clone(), Stage::Asked(number));
+        Some(key)
+    }
+
+    pub(super) fn set_copied(&mut self, key: Bytes, end: u64) {
+        self.unfilled.remove(&key);
+        // A small key that both sides write may never be settled.
+        if self.big.remove(&key).is_none() {
+            self.tries.remove(&key);
+        }
+        self.stages.insert(key.clone(), Stage::Copied(end));
+        self.copied.push_back((end, key));
+    }
+
+    pub(super) fn set_big(&mut self, key: Bytes, elements: u64, bytes: u64) {
+        self.unfilled.remove(&key);
+        self.stages.insert(key.clone(), Stage::Big);
+        self.big.insert(key.clone(), Size { elements, bytes });
+        match self.tries.get(&key) {
+            Some(1..) => _ = self.ordered.insert(key),
+            _ => _ = self.tries.remove(&key),
+        }
+    }
+
+    /// The follower has applied the copies up to this byte, and no write met them.
+    pub(super) fn confirm(&mut self, judged: u64) {
+        while let Some((end, key)) = self.copied.front().filter(|(end, _)| *end <= judged).cloned() {
+            self.copied.pop_front();
+            if self.stage(&key) == Some(Stage::Copied(end)) {
+                self.stages.remove(&key);
+                self.tries.remove(&key);
+                // A name that was never stored needs no removal.
+                if self.news.remove(&key).is_none() {
+                    self.news.insert(key, false);
+                }
+            }
+        }
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        !self.news.is_empty()
+    }
+
+    /// The steps that bring the follower's set up to date.
+    pub(super) fn take_news(&mut self) -> Vec<Step> {
+        let news = std::mem::take(&mut self.news);
+        let mut steps = Vec::new();
+        for (command, is_named) in [("SADD", true), ("SREM", false)] {
+            let names = Vec::from_iter(
+                news.iter()
+                    .filter(|(_, its)| **its == is_named)
+                    .map(|(name, _)| name.clone()),
+            );
+            let first = [command, UNSETTLED].map(|word| Bytes::from_static(word.as_bytes()));
+            steps.extend(
+                names
+                    .chunks(NAMES_AT_ONCE)
+                    .map(|names| Step::Run([&first, names].concat())),
+            );
+        }
+        steps
+    }
+
+    pub(super) fn unfilled(&self) -> usize {
+        self.unfilled.len()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.stages.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.stages.is_empty()
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        !self.waiting.is_empty() || !self.ordered.is_empty()
+    }
+
+    pub(super) fn big_count(&self) -> usize {
+        self.big.len()
+    }
+
+    pub(super) fn big(&self) -> impl Iterator<Item = BigKey> {
+        self.big.iter().map(|(key, big)| BigKey {
+            key: key.clone(),
+            elements: big.elements,
+            bytes: big.bytes,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: Bytes = Bytes::from_static(b"feed");
+
+    /// A question for the key has found it big.
+    fn find_big(unsettled: &mut Unsettled) {
+        assert_eq!(unsettled.ask(1, 1), [KEY]);
+        unsettled.set_big(KEY, 20_000, 1);
+    }
+
+    #[test]
+    fn an_order_outlasts_questions_that_are_open_and_copies_that_are_spoiled_but_not_for_ever() {
+        let mut unsettled = Unsettled::new(vec![KEY]);
+        find_big(&mut unsettled);
+        assert_eq!(unsettled.ask_big(2), None, "nobody has ordered it");
+        unsettled.ask_again(&KEY);
+        unsettled.order_big();
+        for _ in 0..BIG_TRIES {
+            assert_eq!((unsettled.ask_big(2), unsettled.big_count()), (None, 1));
+            find_big(&mut unsettled);
+            assert_eq!(unsettled.ask_big(2), Some(KEY));
+            unsettled.ask_again(&KEY);
+        }
+        find_big(&mut unsettled);
+        assert_eq!((unsettled.ask_big(2), unsettled.has_order()), (None, false));
+    }
+
+    #[test]
+    fn an_order_holds_for_a_key_that_is_found_big_later_and_ends_when_it_is_settled() {
+        let mut unsettled = Unsettled::new(vec![KEY]);
+        unsettled.order_big();
+        find_big(&mut unsettled);
+        assert_eq!(unsettled.ask_big(2), Some(KEY));
+        unsettled.set_copied(KEY, 100);
+        assert_eq!((unsettled.big_count(), unsettled.has_order()), (0, true));
+        unsettled.confirm(100);
+        assert!(!unsettled.has_order());
+        unsettled.add(&KEY);
+        find_big(&mut unsettled);
+        assert_eq!(unsettled.ask_big(3), None);
+    }
+}

@@ -1,0 +1,205 @@
+//! For each key, the last bytes of a stream at which its parts were written. Questions name the byte behind which writes count, so that
+//! nothing has to be removed when writes come back.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::writes::{Part, Reach, Touch, Way, Write};
+use smallvec::SmallVec;
+
+/// So many entries are added before the first sweep.
+const SWEEP_AFTER: usize = 1_024;
+
+/// A copy of a key or a member: a slice of the stream would keep all that was received with it. A usual one lies within the nodes of its
+/// map, so that a search reads no other memory.
+pub(super) type Name = SmallVec<[u8; 32]>;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Member {
+    replaced: u64,
+    added: u64,
+    last: u64,
+}
+
+/// The last writes to one key. 0 stands for none.
+#[derive(Debug, Default)]
+pub(super) struct KeyWrites {
+    /// Any write.
+    pub(super) written: u64,
+    /// A write to the value.
+    pub(super) value: u64,
+    pub(super) time: u64,
+    pub(super) deleted: u64,
+    pub(super) expired: u64,
+    /// An expiry that was not passed on.
+    pub(super) held_expiry: u64,
+    /// The key was given back.
+    pub(super) returned: u64,
+    /// A write whose keys depend on each other.
+    pub(super) linked: u64,
+    /// A write that must not run again behind a copy.
+    pub(super) doubtful: u64,
+    replaced: u64,
+    time_replaced: u64,
+    /// A write to the whole key that depends on what was there.
+    changed: u64,
+    /// Any write whose order with all others matters.
+    ordered: u64,
+    kinds: [u64; 4],
+    members: BTreeMap<Name, Member>,
+}
+
+/// How a write stands to those that are in flight on its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Meeting {
+    /// There are none, or their order does not matter.
+    Free,
+    /// They replace all that it writes.
+    Covered,
+    Conflict,
+}
+
+impl KeyWrites {
+    /// How a touch stands to the writes behind the byte `since`.
+    pub(super) fn meet(&self, touch: &Touch, since: u64) -> Meeting {
+        let is = |byte: u64| byte > since;
+        let is_any = is(self.written) || is(self.ordered);
+        let is_ordered = is(self.ordered) || is(self.expired);
+        if is(self.replaced) && !is(self.linked) && !is(self.doubtful) {
+            return Meeting::Covered;
+        }
+        let (is_conflict, is_covered) = match (&touch.part, touch.way) {
+            (Part::Whole, Way::Replaces) => (is_any, false),
+            (Part::Time, Way::Replaces) => (is_ordered || is(self.replaced), is(self.time_replaced)),
+            (Part::Member(kind, name), Way::Replaces | Way::Adds) => {
+                let member = self.members.get(&name[..]).copied().unwrap_or_default();
+                let mut kinds = self.kinds.iter().enumerate();
+                let has_other_kind = kinds.any(|(other, last)| other != *kind as usize && is(*last));
+                let meets_sum = touch.way == Way::Replaces && is(member.added) && !is(member.replaced);
+                (
+                    is_ordered || is(self.replaced) || has_other_kind || meets_sum,
+                    is(member.replaced),
+                )
+            }
+            _ => (is_any || is(self.expired), false),
+        };
+        match (is_conflict, is_covered) {
+            (true, _) => Meeting::Conflict,
+            (false, true) => Meeting::Covered,
+            (false, false) => Meeting::Free,
+        }
+    }
+
+    /// The last write to what a touch would replace. A write to the time alone does not count for the value.
+    pub(super) fn last_to(&self, touch: &Touch) -> u64 {
+        match &touch.part {
+            Part::Whole => self.value,
+            Part::Time => self.time.max(self.replaced),
+            Part::Member(_, name) => {
+                let member = self.members.get(&name[..]).map_or(0, |member| member.last);
+                member.max(self.replaced).max(self.changed)
+            }
+        }
+    }
+
+    /// Whether the writes behind the byte `since` replace a part of what a touch writes.
+    pub(super) fn overwrites(&self, touch: &Touch, since: u64) -> bool {
+        match touch.way {
+            Way::Reads => false,
+            Way::Replaces | Way::Edits if touch.part == Part::Whole => self.written > since,
+            _ => self.last_to(touch) > since && (touch.part != Part::Whole || self.replaced > since),
+        }
+    }
+
+    fn add(&mut self, touch: &Touch, end: u64) {
+        if !matches!(touch.way, Way::Replaces | Way::Adds) {
+            self.ordered = end;
+        }
+        match (&touch.part, touch.way) {
+            (_, Way::Reads) => return,
+            (Part::Time, Way::Replaces) => (self.time, self.time_replaced) = (end, end),
+            (Part::Time, _) => self.time = end,
+            (Part::Whole, Way::Replaces) => (self.value, self.replaced) = (end, end),
+            (Part::Whole, _) => (self.value, self.changed) = (end, end),
+            (Part::Member(kind, name), way) => {
+                (self.value, self.kinds[*kind as usize]) = (end, end);
+                let member = self.members.entry(Name::from_slice(name)).or_default();
+                member.last = end;
+                match way {
+                    Way::Replaces => member.replaced = end,
+                    Way::Adds => member.added = end,
+                    _ => {}
+                }
+            }
+        }
+        self.written = end;
+    }
+
+    pub(super) fn last(&self) -> u64 {
+        self.written.max(self.ordered).max(self.expired)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Touched {
+    keys: BTreeMap<Name, Box<KeyWrites>>,
+    /// The highest byte of all.
+    last: u64,
+    /// Entries that were left by the last sweep, and touches since.
+    left: usize,
+    added: usize,
+}
+
+impl Touched {
+    /// The writes to a key, if there is one behind the byte `since`.
+    pub(super) fn get(&self, key: &[u8], since: u64) -> Option<&KeyWrites> {
+        let writes = self.keys.get(key).filter(|writes| writes.last() > since)?;
+        Some(writes)
+    }
+
+    pub(super) fn has_any(&self, since: u64) -> bool {
+        self.last > since
+    }
+
+    pub(super) fn meet(&self, touch: &Touch, since: u64) -> Meeting {
+        let writes = self.get(&touch.key, since);
+        writes.map_or(Meeting::Free, |writes| writes.meet(touch, since))
+    }
+
+    /// The entry of a key that is written at the byte `end`.
+    pub(super) fn entry(&mut self, key: &[u8], end: u64) -> &mut KeyWrites {
+        (self.last, self.added) = (self.last.max(end), self.added + 1);
+        self.keys.entry(Name::from_slice(key)).or_default()
+    }
+
+    pub(super) fn add_touch(&mut self, touch: &Touch, end: u64) {
+        self.entry(&touch.key, end).add(touch, end);
+    }
+
+    pub(super) fn add(&mut self, write: &Write, end: u64) {
+        let is_deletion = write.is_deletion();
+        for touch in &write.touches {
+            let writes = self.entry(&touch.key, end);
+            writes.add(touch, end);
+            // Within one unit the last write counts.
+            writes.deleted = if is_deletion { end } else { 0 };
+            if write.reach != Reach::Own {
+                writes.linked = end;
+            }
+        }
+    }
+
+    /// Frees what has no write behind the byte `since`, as often as that pays.
+    pub(super) fn sweep(&mut self, since: u64) {
+        if self.last <= since {
+            *self = Self::default();
+        } else if self.added > self.left.max(SWEEP_AFTER) {
+            self.left = 0;
+            self.keys.retain(|_, writes| {
+                writes.members.retain(|_, member| member.last > since);
+                self.left += usize::from(writes.last() > since) + writes.members.len();
+                writes.last() > since
+            });
+            self.added = 0;
+        }
+    }
+}

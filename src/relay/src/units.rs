@@ -1,0 +1,167 @@
+//! The commands of a stream as units: a transaction, or a command outside of one. A unit is applied on the other side as a whole.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use cfgserver_model::writes::{Effect, Write};
+
+use super::mark::{MARK_PREFIX, Mark, UNSETTLED, is_own_key};
+use super::noter::deleted_key;
+use super::signal::{CHANNEL, Note, Signal};
+
+/// A deletion waits so long for its note, and with so many bytes behind it.
+const NOTE_MS_MAX: u64 = 200;
+const HELD_BYTES_MAX: u64 = 8 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Item {
+    Write(Write),
+    Expiry(Bytes),
+    /// An expiry or a client's deletion: no keeper has noted which. It ends at this byte.
+    Unnoted(Bytes, u64),
+    Mark(Box<Mark>),
+    /// These keys are named as unsettled, or no longer.
+    Names(Vec<Bytes>),
+    Signal(Signal),
+    /// All keys are gone, or the mark.
+    Emptied,
+    /// A write that is not passed on: to another database, or of a function.
+    Unfit(Bytes),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unit {
+    /// Its last byte.
+    pub end: u64,
+    pub items: Vec<Item>,
+}
+
+impl Unit {
+    /// The mark of a batch, which a relay has written.
+    pub fn mark(&self) -> Option<&Mark> {
+        self.items.iter().find_map(|item| match item {
+            Item::Mark(mark) => Some(&**mark),
+            _ => None,
+        })
+    }
+}
+
+/// Makes units of the commands of a stream, and holds deletions until it is known whether they are expiries.
+#[derive(Debug, Default)]
+pub struct Units {
+    open: Vec<Item>,
+    is_in_transaction: bool,
+    /// A stream names its database only when that changes. So a unit ends only in database 0, where a later reader can begin.
+    is_elsewhere: bool,
+    held: VecDeque<Unit>,
+    /// Notes have told all that they will about the bytes up to this one.
+    noted: u64,
+    waits_since_ms: Option<u64>,
+    /// A note has failed to come: nothing waits for one until the next one is seen.
+    lacks_notes: bool,
+}
+
+impl Units {
+    /// For a stream that may have no notes.
+    pub fn without_waiting() -> Self {
+        Self {
+            noted: u64::MAX,
+            ..Self::default()
+        }
+    }
+
+    /// Takes the next command, which ends at this byte.
+    pub fn take(&mut self, words: Vec<Bytes>, end: u64) {
+        let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+        if is("MULTI") || is("EXEC") {
+            self.is_in_transaction = is("MULTI");
+        } else if is("SELECT") {
+            self.is_elsewhere = words.get(1).is_some_and(|number| number != "0");
+        } else if let Some(item) = self.item(words, end) {
+            if let Item::Signal(Signal::Note(note)) = &item {
+                self.take_note(note);
+            }
+            if !self.is_in_transaction {
+                // Most units have one item, and thousands of them wait in memory.
+                self.open.reserve_exact(1);
+            }
+            self.open.push(item);
+        }
+        if !self.is_in_transaction && !self.is_elsewhere {
+            let items = std::mem::take(&mut self.open);
+            self.held.push_back(Unit { end, items });
+        }
+    }
+
+    fn item(&self, words: Vec<Bytes>, end: u64) -> Option<Item> {
+        let name = &words[0];
+        let is = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
+        match &words[1..] {
+            [channel, text] if is("PUBLISH") && channel == CHANNEL => return Signal::parse(text).map(Item::Signal),
+            _ if is("FLUSHALL") || is("FLUSHDB") && !self.is_elsewhere => return Some(Item::Emptied),
+            [one, other] if is("SWAPDB") && (one == "0") != (other == "0") => return Some(Item::Emptied),
+            _ if self.is_elsewhere => {
+                let is_new = !matches!(self.open.last(), Some(Item::Unfit(_)));
+                let is_write = matches!(Effect::of(&words), Effect::Write(_));
+                return (is_new && is_write).then(|| Item::Unfit(Bytes::from_static(b"SELECT")));
+            }
+            [key, text] if is("SET") && key.starts_with(MARK_PREFIX.as_bytes()) => {
+                return Some(Mark::parse(text).map_or(Item::Emptied, |mark| Item::Mark(Box::new(mark))));
+            }
+            [key, names @ ..] if key == UNSETTLED && (is("SADD") || is("SREM")) => {
+                return Some(Item::Names(names.to_vec()));
+            }
+            _ if is("FUNCTION") => return Some(Item::Unfit(name.clone())),
+            _ => {}
+        }
+        if let Some(key) = deleted_key(&words).filter(|key| !is_own_key(key)) {
+            return Some(Item::Unnoted(key.clone(), end));
+        }
+        let write = Write::of(words)?;
+        if !write.keys().any(|key| is_own_key(key)) {
+            return Some(Item::Write(write));
+        }
+        match write.keys().any(|key| key.starts_with(MARK_PREFIX.as_bytes())) {
+            true => Some(Item::Emptied),
+            false => write.only(|touch| !is_own_key(&touch.key)).map(Item::Write),
+        }
+    }
+
+    fn take_note(&mut self, note: &Note) {
+        (self.noted, self.lacks_notes) = (self.noted.max(note.to), false);
+        let first = self.held.partition_point(|unit| unit.end <= note.from);
+        let items = self.held.range_mut(first..).flat_map(|unit| &mut unit.items);
+        for item in items.chain(&mut self.open) {
+            match item {
+                Item::Unnoted(_, end) if *end > note.to => break,
+                Item::Unnoted(key, end) if *end > note.from => {
+                    *item = match note.expiries.binary_search(end) {
+                        Ok(_) => Item::Expiry(std::mem::take(key)),
+                        Err(_) => Item::Write(Write::deletion(std::mem::take(key))),
+                    };
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The next unit that waits for nothing.
+    pub fn next(&mut self, now_ms: u64) -> Option<Unit> {
+        let (first, last) = (self.held.front()?, self.held.back()?);
+        let waits = |item: &Item| matches!(item, Item::Unnoted(_, end) if *end > self.noted);
+        if !self.lacks_notes && first.items.iter().any(waits) {
+            let since_ms = *self.waits_since_ms.get_or_insert(now_ms);
+            if now_ms.abs_diff(since_ms) < NOTE_MS_MAX && last.end - first.end < HELD_BYTES_MAX {
+                return None;
+            }
+            self.lacks_notes = true;
+        }
+        self.waits_since_ms = None;
+        self.held.pop_front()
+    }
+
+    /// Whether a unit waits for a note: [`Units::next`] is to be called again after a while.
+    pub fn is_waiting(&self) -> bool {
+        !self.held.is_empty()
+    }
+}

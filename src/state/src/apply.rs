@@ -1,0 +1,497 @@
+//! The entry point: one committed entry, and the change it makes.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cfgserver_model::access::{User, UserName};
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::pools::{Pool, PoolName};
+use cfgserver_model::{
+    Address, By, Drain, Epoch, Event, EventKind, Failover, FailoverKind, Group, GroupId, HostName, InstanceRef,
+    Membership, Monitored, RedisClusterName, Revision, Timestamp,
+};
+
+use super::{joined, redis_clusters};
+use crate::diff::pool_news;
+use crate::halves::HALVES_LEVEL;
+use crate::inherit::Heirs;
+use crate::{
+    Applied, AppliedGroup, Command, Entry, HISTORIES_LEVEL, HISTORY_LEVEL, Outcome, Rejection, Rollout, State, Touched,
+    bridges, failover, fleet, groups, halves, history, hosts, inherit, invariants, lost_writes, nodes, other_addresses,
+    planned, reads, relocate, restored, rollout, standing, users,
+};
+
+/// Applies one committed entry. Total: refuses by value, never panics.
+pub fn apply(state: &mut State, entry: &Entry) -> Applied {
+    let header = state.header_mut();
+    header.now = header.now.max(entry.at);
+    let before = state.clone();
+    let mut change = Change::new(state, entry.by.clone());
+    let result = run(&mut change, &entry.command);
+    inherit::refresh(&mut change);
+    let Change {
+        mut events,
+        mut touched,
+        changed,
+        revision,
+        ..
+    } = change;
+    if changed {
+        state.header_mut().revision = revision;
+    }
+    let result = result.and_then(|outcome| match invariants::check(state, &touched) {
+        Ok(()) => Ok(outcome),
+        Err(reason) => Err(Rejection::Broken(reason.into())),
+    });
+    // Last: whoever fetches the document after its event finds the switches that are behind it.
+    let pools = touched.pools.iter().filter_map(|name| state.pool(name.as_str()));
+    events.extend(pools.flat_map(|pool| pool_news(&before, pool)));
+    if changed && result.is_ok() {
+        history::note(&before, state, &events, entry, &mut touched);
+    }
+    match result {
+        Ok(Outcome::Done { .. }) => Applied {
+            outcome: Outcome::Done {
+                revision: state.revision(),
+            },
+            events,
+            touched,
+        },
+        Ok(outcome) => Applied {
+            outcome,
+            events,
+            touched,
+        },
+        Err(rejection) => {
+            *state = before;
+            Applied {
+                outcome: Outcome::Rejected(rejection),
+                events: Vec::new(),
+                touched: Touched::default(),
+            }
+        }
+    }
+}
+
+fn run(change: &mut Change<'_>, command: &Command) -> Result<Outcome, Rejection> {
+    match command {
+        Command::Noop => {}
+        Command::Monitor {
+            name,
+            primary,
+            host,
+            quorum,
+            settings,
+        } => groups::monitor(change, name, &monitored(*primary, host, *quorum), settings)?,
+        Command::Share { settings } => nodes::share(change, settings)?,
+        Command::Remove { name } => groups::remove(change, name)?,
+        Command::Set { name, settings } => groups::set(change, name, settings)?,
+        Command::Reset { groups } => return groups::reset(change, groups),
+        Command::Learn { group, on, members } => groups::learn(change.planned(*group, *on)?, change, members),
+        Command::Outage {
+            group,
+            on,
+            votes,
+            silent_ms,
+            replicas,
+        } => {
+            let outage = failover::NewOutage {
+                votes: *votes,
+                silent_ms: *silent_ms,
+            };
+            failover::outage(change.idle(*group, *on)?, change, outage, replicas);
+        }
+        Command::OutageOver { group, on } => failover::outage_over(change.idle(*group, *on)?, change),
+        Command::OpenFailover {
+            group,
+            on,
+            kind,
+            votes,
+            silent_ms,
+            candidate,
+            run_id,
+        } => {
+            let opening = failover::Opening {
+                kind: *kind,
+                outage: failover::NewOutage {
+                    votes: *votes,
+                    silent_ms: *silent_ms,
+                },
+                candidate: *candidate,
+                run_id,
+                twin: None,
+            };
+            failover::open(change.idle(*group, *on)?, change, &opening)?;
+        }
+        Command::OpenSplit {
+            group,
+            on,
+            candidate,
+            run_id,
+            twin,
+        } => {
+            let opening = failover::Opening {
+                kind: FailoverKind::Coordinated,
+                outage: failover::NewOutage::default(),
+                candidate: *candidate,
+                run_id,
+                twin: Some(twin),
+            };
+            failover::open(change.idle(*group, *on)?, change, &opening)?;
+        }
+        Command::CompleteSplit {
+            group,
+            on,
+            epoch,
+            proof,
+            twin,
+        } => failover::complete(change.in_failover(*group, *on, *epoch)?, change, proof, Some(twin))?,
+        Command::CompletePromotion {
+            group,
+            on,
+            epoch,
+            proof,
+        } => failover::complete(change.in_failover(*group, *on, *epoch)?, change, proof, None)?,
+        Command::AbortFailover {
+            group,
+            on,
+            epoch,
+            fault,
+        } => failover::abort(change.in_failover(*group, *on, *epoch)?, change, fault)?,
+        Command::UndoFailover {
+            group,
+            on,
+            epoch,
+            fault,
+        } => failover::undo(change.in_failover(*group, *on, *epoch)?, change, fault)?,
+        Command::Reconfigured {
+            group,
+            on,
+            epoch,
+            steps,
+        } => failover::reconfigured(change.in_failover(*group, *on, *epoch)?, change, steps)?,
+        Command::EndFailover {
+            group,
+            on,
+            epoch,
+            timed_out,
+        } => failover::end(change.in_failover(*group, *on, *epoch)?, change, *timed_out)?,
+        Command::Adopt {
+            group,
+            on,
+            primary,
+            proof,
+        } => failover::adopt(change.idle(*group, *on)?, change, *primary, proof)?,
+        Command::Repaired {
+            group,
+            on,
+            member,
+            was_primary,
+        } => failover::repaired(&change.planned(*group, *on)?, change, *member, *was_primary),
+        Command::Bridge { group, on, bridges } => bridges::put(change.idle(*group, *on)?, change, bridges),
+        Command::Keep { keepers } => bridges::keep(change, keepers),
+        Command::LoseWrites { group, lost } => lost_writes::lose(change, *group, lost)?,
+        Command::ApplyFleet { change: wanted } => fleet::apply(change, wanted)?,
+        Command::SetReadable { pools } => reads::set(change, pools),
+        Command::OverrideReads { name, address, reads } => reads::override_reads(change, name, *address, reads)?,
+        Command::Planned { change: wanted } => planned::apply(change, wanted)?,
+        Command::RedisCluster { name, change: wanted } => redis_clusters::apply(change, name, wanted)?,
+        Command::Joined(wanted) => joined::apply(change, wanted)?,
+        Command::RollOut(news) => rollout::report(change, news)?,
+        Command::Nodes { nodes: all } => nodes::set(change, all),
+        Command::Found { cluster, level } => nodes::found(change, cluster, *level),
+        Command::Raise { level } => nodes::raise(change, *level),
+        Command::Configure {
+            name,
+            primary,
+            host,
+            quorum,
+            settings,
+        } => groups::configure(change, name, &monitored(*primary, host, *quorum), settings)?,
+        Command::Name { group, on, hosts } => hosts::name(change.planned(*group, *on)?, change, hosts),
+        Command::Prove { group, on } => restored::prove(change.planned(*group, *on)?, change),
+        Command::Stand { on, next } => standing::stand(change, on, next)?,
+        Command::CountOnce {
+            group,
+            on,
+            address,
+            others,
+        } => other_addresses::count_once(change.planned(*group, *on)?, change, *address, others)?,
+        Command::Readdress { group, on, from, to } => hosts::readdress(change.idle(*group, *on)?, change, *from, *to)?,
+        Command::Relocate { groups } => relocate::apply(change, groups)?,
+        Command::SetUser { name, rules } => users::set(change, name, rules)?,
+        Command::DeleteUsers { names } => return users::delete(change, names),
+    }
+    Ok(Outcome::Done {
+        revision: change.revision,
+    })
+}
+
+/// The arguments of MONITOR.
+fn monitored(address: Address, host: &Option<HostName>, quorum: u32) -> Monitored {
+    let host = host.clone();
+    Monitored { address, host, quorum }
+}
+
+/// The application of one entry: the state, and the events so far.
+pub(super) struct Change<'a> {
+    pub(super) state: &'a mut State,
+    /// The revision that this entry makes, if it changes anything.
+    pub(super) revision: Revision,
+    /// The groups that may inherit other settings from now on.
+    pub(super) heirs: Heirs,
+    by: By,
+    events: Vec<Event>,
+    touched: Touched,
+    changed: bool,
+}
+
+impl<'a> Change<'a> {
+    fn new(state: &'a mut State, by: By) -> Self {
+        let revision = state.revision() + 1;
+        Self {
+            state,
+            revision,
+            heirs: Heirs::default(),
+            by,
+            events: Vec::new(),
+            touched: Touched::default(),
+            changed: false,
+        }
+    }
+
+    pub(super) fn now(&self) -> Timestamp {
+        self.state.header().now
+    }
+
+    /// The level of the cluster: every node knows what came with it.
+    pub(super) fn level(&self) -> u32 {
+        self.state.header().level
+    }
+
+    /// By whom the entry was asked for; `None` below the level at which every node keeps that.
+    pub(super) fn author(&self) -> By {
+        let keeps = self.level() >= HISTORY_LEVEL;
+        self.by.clone().filter(|_| keeps)
+    }
+
+    /// The group, if it has not moved on since `on`.
+    pub(super) fn planned(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
+        let group = self.state.group(id).ok_or(Rejection::NoSuchGroup)?;
+        if group.version != on && !defects::is_on(Mutation::MovedIsApplied) {
+            return Err(Rejection::Moved);
+        }
+        Ok(group.as_ref().clone())
+    }
+
+    /// The same, without an open failover.
+    pub(super) fn idle(&self, id: GroupId, on: Revision) -> Result<Group, Rejection> {
+        let group = self.planned(id, on)?;
+        if group.failover.is_some() {
+            Err(Rejection::InProgress)
+        } else {
+            Ok(group)
+        }
+    }
+
+    /// The group and its failover, when that has this epoch.
+    fn in_failover(&self, id: GroupId, on: Revision, epoch: Epoch) -> Result<(Group, Failover), Rejection> {
+        let group = self.planned(id, on)?;
+        let failover = group.failover.clone().filter(|failover| failover.epoch == epoch);
+        let failover = failover.ok_or(Rejection::NoSuchFailover)?;
+        Ok((group, failover))
+    }
+
+    /// Puts a changed group back under a new version. Pools get a new version when its primary has another address: here,
+    /// so that no command can forget that.
+    pub(super) fn put(&mut self, mut group: Group) {
+        group.version = self.revision;
+        let members = &group.members;
+        let is_other = |other: &Address, its: &Address| members.contains_key(its) && !members.contains_key(other);
+        group.other_addresses.retain(|other, its| is_other(other, its));
+        let primary = group.primary;
+        let is_replica = |address: &Address| *address != primary && members.contains_key(address);
+        group.bridges.retain(is_replica);
+        let keeps_primary = self.level() >= HALVES_LEVEL;
+        group
+            .given_up
+            .retain(|address, _| is_replica(address) || keeps_primary && *address == primary);
+        self.touched.groups.insert(group.id);
+        self.changed = true;
+        let before = self.state.group(group.id);
+        if let Some(before) = before.filter(|_| self.level() >= HISTORIES_LEVEL) {
+            group.keep_histories(before);
+        }
+        if before.is_some_and(|before| before.primary != group.primary) {
+            for name in self.state.pools_of(&group.name).to_vec() {
+                if let Some(pool) = self.state.pool(name.as_str()) {
+                    let pool = pool.after_move(&group.name, group.primary, self.revision);
+                    self.state.replace_pool(pool);
+                }
+                self.touched.pools.insert(name);
+            }
+        }
+        self.forget_leaving(&group);
+        halves::follow(self, &group);
+        self.state.put(group);
+    }
+
+    /// What is no member any more has nothing to leave.
+    fn forget_leaving(&mut self, group: &Group) {
+        let stays = |address: &Address| group.members.contains_key(address);
+        let known = self.state.membership(group.id);
+        if let Some(known) = known.filter(|known| !known.leaving.iter().all(stays)) {
+            let mut membership = known.as_ref().clone();
+            membership.leaving.retain(stays);
+            self.put_membership(group.id, membership);
+        }
+    }
+
+    /// Puts what is on record of the instances that join and leave a group back under a new version.
+    pub(super) fn put_membership(&mut self, group: GroupId, mut membership: Membership) {
+        membership.version = self.revision;
+        membership.forget_unused_names();
+        self.touched.memberships.insert(group);
+        self.changed = true;
+        if membership.is_empty() {
+            self.state.take_membership(group);
+        } else {
+            self.state.put_membership(group, membership);
+        }
+    }
+
+    pub(super) fn put_pool(&mut self, pool: Pool) {
+        let before = self.state.pool(pool.name.as_str()).cloned();
+        for pool in before.as_deref().into_iter().chain([&pool]) {
+            self.pass_on(pool);
+        }
+        self.touched.pools.insert(pool.name.clone());
+        self.changed = true;
+        self.state.put_pool(pool);
+    }
+
+    /// The groups of a pool inherit its settings.
+    fn pass_on(&mut self, pool: &Pool) {
+        if !pool.own.settings.is_empty() {
+            self.heirs.add(pool.config.servers.iter().map(|server| &server.group));
+        }
+    }
+
+    /// Puts a pool back that has the servers that it had.
+    pub(super) fn replace_pool(&mut self, pool: Pool) {
+        self.touched.pools.insert(pool.name.clone());
+        self.changed = true;
+        self.state.replace_pool(pool);
+    }
+
+    pub(super) fn take_pool(&mut self, name: &PoolName) {
+        if let Some(pool) = self.state.take_pool(name) {
+            self.pass_on(&pool);
+            self.touched.pools.insert(name.clone());
+            self.changed = true;
+        }
+    }
+
+    /// Puts a drain back under a new version.
+    pub(super) fn put_drain(&mut self, host: IpAddr, mut drain: Drain) {
+        drain.version = self.revision;
+        self.touched.drains.insert(host);
+        self.changed = true;
+        self.state.put_drain(host, drain);
+    }
+
+    pub(super) fn take_drain(&mut self, host: IpAddr) {
+        self.touched.drains.insert(host);
+        self.changed = true;
+        self.state.take_drain(host);
+    }
+
+    pub(super) fn mark_redis_cluster(&mut self, name: &RedisClusterName) {
+        self.touched.redis_clusters.insert(name.clone());
+        self.changed = true;
+    }
+
+    /// Notes what `apply` set of a group.
+    pub(super) fn put_applied(&mut self, group: GroupId, applied: AppliedGroup) {
+        self.touched.applied.insert(group);
+        self.changed = true;
+        self.state.put_applied(group, Arc::new(applied));
+    }
+
+    /// Puts the roll-out of Redis settings in place of the last one.
+    pub(super) fn put_rollout(&mut self, rollout: Rollout) {
+        self.touched.rollout = true;
+        self.changed = true;
+        self.state.put_rollout(rollout);
+    }
+
+    /// Puts a group back with news that do not make a new version. Nodes of earlier versions do not know what is in them
+    /// and would count no change: from then on they would refuse as moved what others apply.
+    pub(super) fn put_unversioned(&mut self, group: Group) {
+        self.touched.groups.insert(group.id);
+        self.state.put(group);
+    }
+
+    pub(super) fn take(&mut self, id: GroupId) -> Option<Arc<Group>> {
+        let group = self.state.take(id)?;
+        self.touched.groups.insert(id);
+        if self.state.applied(id).is_some() {
+            self.state.take_applied(id);
+            self.touched.applied.insert(id);
+        }
+        if self.state.membership(id).is_some() {
+            self.state.take_membership(id);
+            self.touched.memberships.insert(id);
+        }
+        self.changed = true;
+        Some(group)
+    }
+
+    /// Puts a changed user back.
+    pub(super) fn put_user(&mut self, name: &UserName, user: User) {
+        self.mark_user(name);
+        self.state.users_mut().put(name.clone(), user);
+    }
+
+    pub(super) fn take_user(&mut self, name: &UserName) {
+        self.mark_user(name);
+        self.state.users_mut().take(name);
+    }
+
+    fn mark_user(&mut self, name: &UserName) {
+        self.touched.users.insert(name.clone());
+        self.changed = true;
+        self.state.header_mut().users_changed = self.revision;
+    }
+
+    /// The header, or a public fact, changes with this entry.
+    pub(super) fn mark(&mut self) {
+        self.changed = true;
+    }
+
+    /// Publishes an event about a group.
+    pub(super) fn tell(&mut self, group: GroupId, kind: EventKind) {
+        self.events.push(Event {
+            revision: Some(self.revision),
+            group: Some(group),
+            kind,
+        });
+    }
+}
+
+/// The primary of a group, for an event.
+pub(super) fn primary_of(group: &Group) -> InstanceRef {
+    InstanceRef::Primary {
+        group: group.name.clone(),
+        address: group.primary,
+    }
+}
+
+/// A replica of a group, for an event.
+pub(super) fn replica_of(group: &Group, address: Address) -> InstanceRef {
+    InstanceRef::Replica {
+        group: group.name.clone(),
+        address,
+        primary: group.primary,
+    }
+}

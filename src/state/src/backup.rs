@@ -1,0 +1,150 @@
+//! The file of a backup: everything that the cluster has agreed on.
+//!
+//! ```text
+//! "cfgserver backup 1\n", MessagePack of `Contents`, SHA-256 of all bytes before
+//! ```
+//!
+//! What does not live here: what a restored cluster begins with (`crate`), and how the file is encrypted.
+
+use bytes::Bytes;
+use cfgserver_model::{ClusterId, Timestamp};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::{LEVEL, State, read_whole};
+
+/// The first line. Its number changes when earlier versions cannot read what follows.
+const MAGIC: &[u8] = b"cfgserver backup 1\n";
+/// How the first line of every version begins.
+const ANY_MAGIC: &[u8] = b"cfgserver backup ";
+const DIGEST_BYTES: usize = 32;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    pub taken: Timestamp,
+    pub cluster: ClusterId,
+    pub state: State,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Contents {
+    /// The program that made it.
+    program: String,
+    /// The semantics of the state.
+    level: u32,
+    taken: Timestamp,
+    cluster: ClusterId,
+    records: Vec<(Bytes, Bytes)>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BackupError {
+    #[error("it is no backup of cfgserver")]
+    Foreign,
+    #[error("a later version of cfgserver made it: restore it with that version")]
+    Later,
+    #[error("it is torn or damaged: its checksum does not match")]
+    Damaged,
+    /// Its records are no state.
+    #[error("it is damaged: {0}")]
+    Contradiction(String),
+}
+
+impl Backup {
+    /// The file with this state; `None` before the node belongs to a cluster.
+    pub fn write(state: &State, taken: Timestamp) -> Option<Vec<u8>> {
+        let contents = Contents {
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            level: state.header().level,
+            taken,
+            cluster: state.header().cluster.clone()?,
+            records: state.pairs(),
+        };
+        let mut file = MAGIC.to_vec();
+        // Nothing in it can fail to be written.
+        rmp_serde::encode::write_named(&mut file, &contents).ok()?;
+        let digest = Sha256::digest(&file);
+        file.extend(digest.as_slice());
+        Some(file)
+    }
+
+    pub fn read(file: &[u8]) -> Result<Self, BackupError> {
+        if !file.starts_with(MAGIC) {
+            let is_later = file.starts_with(ANY_MAGIC);
+            return Err(if is_later {
+                BackupError::Later
+            } else {
+                BackupError::Foreign
+            });
+        }
+        let end = file.len().checked_sub(DIGEST_BYTES).filter(|end| *end >= MAGIC.len());
+        let (whole, digest) = file.split_at(end.ok_or(BackupError::Damaged)?);
+        if Sha256::digest(whole).as_slice() != digest {
+            return Err(BackupError::Damaged);
+        }
+        let contents: Contents = read_whole(&whole[MAGIC.len()..]).map_err(BackupError::Contradiction)?;
+        if contents.level > LEVEL {
+            return Err(BackupError::Later);
+        }
+        let records = contents.records.into_iter();
+        let state = State::from_records(records.map(|(key, value)| (key.to_vec(), value.to_vec())));
+        Ok(Self {
+            taken: contents.taken,
+            cluster: contents.cluster,
+            state: state.map_err(|error| BackupError::Contradiction(error.to_string()))?,
+        })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::testing::group;
+
+    use super::*;
+    use crate::{Command, Entry, apply};
+
+    fn state() -> State {
+        let mut state = State::default();
+        let group = group();
+        let (cluster, level) = (ClusterId("c".into()), LEVEL);
+        for command in [
+            Command::Found { cluster, level },
+            Command::Monitor {
+                name: group.name,
+                primary: group.primary,
+                host: None,
+                quorum: 2,
+                settings: Vec::new(),
+            },
+        ] {
+            apply(&mut state, &Entry::new(command, Timestamp(5)));
+        }
+        state
+    }
+
+    #[test]
+    fn a_backup_has_the_whole_state() {
+        let state = state();
+        let file = Backup::write(&state, Timestamp(7)).unwrap();
+        let read = Backup::read(&file).unwrap();
+        assert_eq!((read.taken, read.state), (Timestamp(7), state));
+        assert_eq!(Backup::write(&State::default(), Timestamp(7)), None);
+    }
+
+    #[test]
+    fn a_file_that_is_torn_damaged_or_something_else_is_refused() {
+        let file = Backup::write(&state(), Timestamp(7)).unwrap();
+        for length in [MAGIC.len(), MAGIC.len() + 1, file.len() / 2, file.len() - 1] {
+            assert_eq!(Backup::read(&file[..length]), Err(BackupError::Damaged), "{length}");
+        }
+        for at in (MAGIC.len()..file.len()).step_by(7) {
+            let mut damaged = file.clone();
+            damaged[at] ^= 1;
+            assert_eq!(Backup::read(&damaged), Err(BackupError::Damaged), "{at}");
+        }
+        assert_eq!(Backup::read(b""), Err(BackupError::Foreign));
+        assert_eq!(Backup::read(b"port 26379\n"), Err(BackupError::Foreign));
+        assert_eq!(Backup::read(b"cfgserver backup 2\n..."), Err(BackupError::Later));
+    }
+}

@@ -1,0 +1,57 @@
+//! The difference between two states, for subscribers of a node that was behind.
+
+use cfgserver_model::pools::Pool;
+use cfgserver_model::{Event, EventKind, Group, Revision};
+
+use crate::State;
+use crate::apply::primary_of;
+
+/// One `+switch-master` per name that has another address in `after` than in `before`: a group that was removed and
+/// monitored again counts, because clients know groups by name. A new name is reported as well: it may have been removed
+/// before, and a client may know it from then. Removed names are not reported. Then the versions of pools.
+pub fn differences(before: &State, after: &State) -> Vec<Event> {
+    let switches = after.groups().filter_map(|group| switch_between(before, group));
+    let pools = after.pools().flat_map(|pool| pool_news(before, pool));
+    switches.chain(pools).collect()
+}
+
+/// The events of a pool that has another version than it had, or other replicas for reads.
+pub(super) fn pool_news(before: &State, pool: &Pool) -> Vec<Event> {
+    let (pool_before, name) = (before.pool(pool.name.as_str()), &pool.name);
+    let (version, reads) = (pool.version, pool.readable.version);
+    let event = |revision: Revision, kind| Event {
+        revision: Some(revision),
+        group: None,
+        kind,
+    };
+    let mut events = Vec::new();
+    if pool_before.is_none_or(|before| before.version != version) {
+        let pool = name.as_str().into();
+        events.push(event(version, EventKind::Topology { pool, version }));
+    }
+    if reads != pool_before.map_or(0, |before| before.readable.version) && reads > 0 {
+        let (pool, version) = (name.as_str().into(), reads);
+        events.push(event(version, EventKind::Reads { pool, version }));
+    }
+    events
+}
+
+fn switch_between(before: &State, group: &Group) -> Option<Event> {
+    let kind = match before.group_named(group.name.as_str()) {
+        Some(old) if old.primary == group.primary => return None,
+        Some(old) => EventKind::Switch {
+            group: group.name.clone(),
+            from: old.primary,
+            to: group.primary,
+        },
+        None => EventKind::Monitor {
+            primary: primary_of(group),
+            quorum: group.config.quorum,
+        },
+    };
+    Some(Event {
+        revision: Some(group.moved_at()),
+        group: Some(group.id),
+        kind,
+    })
+}

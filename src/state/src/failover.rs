@@ -1,0 +1,437 @@
+//! The stages of a failover. The only place that changes the address of a group.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::pools::Split;
+use cfgserver_model::{
+    Abort, Address, Age, EventKind, Failover, FailoverKind, Fault, Group, HostName, LeftAlone, OldCopy, Outage,
+    ReconfStep, RunId, Stage, Switch, Twin,
+};
+
+use crate::apply::{Change, primary_of, replica_of};
+use crate::groups::OLD_COPIES_LEVEL;
+use crate::halves::HALVES_LEVEL;
+use crate::{
+    EVIDENCE_LEVEL, FORKS_LEVEL, Progress, Regions, Rejection, ReplicaFault, SwitchProof, bridges, planned, splits,
+};
+
+/// A group and its open failover.
+type Open = (Group, Failover);
+
+/// What the leader knows of a primary that is down.
+#[derive(Clone, Copy, Default)]
+pub(super) struct NewOutage {
+    pub(super) votes: u32,
+    pub(super) silent_ms: Option<Age>,
+}
+
+pub(super) fn outage(
+    mut group: Group,
+    change: &mut Change<'_>,
+    outage: NewOutage,
+    replicas: &BTreeMap<Address, ReplicaFault>,
+) {
+    begin_outage(change, &mut group, outage);
+    if !replicas.is_empty() {
+        let at = change.now();
+        group.abort = Some(Abort {
+            epoch: group.epoch,
+            at,
+            fault: Fault::NoGoodReplica,
+            replicas: replicas.clone(),
+        });
+        change.tell(group.id, EventKind::TryFailover(primary_of(&group)));
+        change.tell(group.id, EventKind::SelectReplica(primary_of(&group)));
+        change.tell(group.id, EventKind::AbortNoGoodReplica(primary_of(&group)));
+    }
+    change.put(group);
+}
+
+fn begin_outage(change: &mut Change<'_>, group: &mut Group, new: NewOutage) {
+    if group.outage.is_some() {
+        return;
+    }
+    let NewOutage { votes, silent_ms } = new;
+    group.outage = Some(Outage {
+        since: change.now(),
+        votes,
+        silent_ms,
+    });
+    let kind = EventKind::Outage {
+        primary: primary_of(group),
+        votes,
+        quorum: group.config.quorum,
+    };
+    change.tell(group.id, kind);
+}
+
+pub(super) fn outage_over(mut group: Group, change: &mut Change<'_>) {
+    if group.outage.take().is_some() {
+        change.tell(group.id, EventKind::OutageOver(primary_of(&group)));
+        change.put(group);
+    }
+}
+
+/// What commit 1 decides.
+pub(super) struct Opening<'a> {
+    pub(super) kind: FailoverKind,
+    pub(super) outage: NewOutage,
+    pub(super) candidate: Address,
+    pub(super) run_id: &'a RunId,
+    pub(super) twin: Option<&'a Twin>,
+}
+
+pub(super) fn open(mut group: Group, change: &mut Change<'_>, opening: &Opening<'_>) -> Result<(), Rejection> {
+    let may_open = match group.config.left_alone(change.now()) {
+        Some(LeftAlone::Observed) => false,
+        Some(LeftAlone::FailoverOff(_)) => opening.kind.is_planned(),
+        None => true,
+    };
+    if !may_open {
+        return Err(Rejection::Invalid);
+    }
+    // A primary that others made a replica may be reinstated, but there is no switchover to the present primary.
+    let may_reinstate = match opening.kind {
+        FailoverKind::Automatic => true,
+        FailoverKind::Operator => change.level() >= EVIDENCE_LEVEL,
+        FailoverKind::Emptied | FailoverKind::Coordinated => false,
+    };
+    check_candidate(&group, may_reinstate, opening.candidate, opening.run_id)?;
+    if let Some(twin) = opening.twin {
+        check_candidate(&group, false, twin.address, &twin.run_id)?;
+        if !splits::is_wanted(change.state, &group, opening.candidate, twin) {
+            return Err(Rejection::Moved);
+        }
+    }
+    if opening.kind == FailoverKind::Automatic {
+        begin_outage(change, &mut group, opening.outage);
+    }
+    group.epoch += 1;
+    let candidate = opening.candidate;
+    group.failover = Some(Failover {
+        by: change.author(),
+        epoch: group.epoch,
+        kind: opening.kind,
+        candidate,
+        candidate_run_id: opening.run_id.clone(),
+        old_primary: group.primary,
+        old_run_id: group.primary_member().and_then(|member| member.run_id.clone()),
+        opened_at: change.now(),
+        twin: opening.twin.cloned(),
+        stage: Stage::Promote,
+    });
+    change.tell(group.id, EventKind::NewEpoch(group.epoch));
+    change.tell(group.id, EventKind::TryFailover(primary_of(&group)));
+    if opening.kind == FailoverKind::Coordinated {
+        change.tell(group.id, EventKind::CoordinatedFailover(primary_of(&group)));
+    }
+    change.tell(group.id, EventKind::ElectedLeader(primary_of(&group)));
+    change.tell(group.id, EventKind::SelectReplica(primary_of(&group)));
+    change.tell(group.id, EventKind::SelectedReplica(replica_of(&group, candidate)));
+    change.tell(group.id, EventKind::SendPromote(replica_of(&group, candidate)));
+    change.tell(group.id, EventKind::WaitPromotion(replica_of(&group, candidate)));
+    change.put(group);
+    Ok(())
+}
+
+/// *Proven data*: never an instance that was not in sync, is quarantined, or is another process than the planned one.
+fn check_candidate(group: &Group, may_reinstate: bool, candidate: Address, run_id: &RunId) -> Result<(), Rejection> {
+    let member = group.members.get(&candidate).ok_or(Rejection::NotACandidate)?;
+    let good = (candidate != group.primary || may_reinstate)
+        && member.synced
+        && member.quarantine.is_none()
+        && member.run_id.as_ref() == Some(run_id);
+    if good { Ok(()) } else { Err(Rejection::NotACandidate) }
+}
+
+pub(super) fn complete(
+    (mut group, mut failover): Open,
+    change: &mut Change<'_>,
+    proof: &SwitchProof,
+    twin: Option<&SwitchProof>,
+) -> Result<(), Rejection> {
+    let other_process = failover.candidate_run_id != proof.run_id && !defects::is_on(Mutation::AnyProcessCompletes);
+    let other_twin = failover.twin.as_ref().map(|twin| &twin.run_id) != twin.map(|proof| &proof.run_id);
+    if failover.stage != Stage::Promote || other_process || other_twin {
+        return Err(Rejection::NoSuchFailover);
+    }
+    if let Some(twin) = &failover.twin
+        && !splits::is_wanted(change.state, &group, failover.candidate, twin)
+    {
+        // An operator has called the split off meanwhile.
+        return undo(
+            (group, failover),
+            change,
+            &Fault::Candidate("the group stays one".into()),
+        );
+    }
+    change.tell(group.id, EventKind::Promoted(replica_of(&group, failover.candidate)));
+    change.tell(group.id, EventKind::ReconfReplicas(primary_of(&group)));
+    let automatic = !failover.kind.is_planned();
+    // In a coordinated failover it follows already.
+    if failover.kind != FailoverKind::Coordinated {
+        primary_becomes_old(change, &mut group);
+    }
+    // It had more than the primary that it replaces. Another replica that is still away may have more than both.
+    let candidate = group.members.get(&failover.candidate);
+    let old = candidate.and_then(|member| member.old);
+    let old = old.filter(|_| failover.kind == FailoverKind::Emptied);
+    record(&mut group, failover.candidate, proof, old);
+    let from_host = group.hosts.get(&group.primary).cloned();
+    switch(change, &mut group, (failover.candidate, from_host), automatic);
+    leave_history(change, &mut group, proof, failover.kind);
+    if failover.kind == FailoverKind::Coordinated {
+        bridges::turn(change, &mut group, failover.old_primary);
+    }
+    if let Some(twin) = twin {
+        splits::part(change, &mut group, &failover, twin)?;
+    }
+    let step = |quarantined: bool| {
+        if quarantined {
+            ReconfStep::GivenUp
+        } else {
+            ReconfStep::Waiting
+        }
+    };
+    let steps = group
+        .replicas()
+        .map(|(address, member)| (*address, step(member.quarantine.is_some())))
+        .collect();
+    failover.stage = Stage::Reconfigure { steps };
+    group.failover = Some(failover);
+    change.put(group);
+    Ok(())
+}
+
+/// What was seen of an instance that is a primary now.
+pub(super) fn record(group: &mut Group, primary: Address, proof: &SwitchProof, old: Option<OldCopy>) {
+    if let Some(member) = group.members.get_mut(&primary) {
+        member.run_id = Some(proof.run_id.clone());
+        member.lineage.clone_from(&proof.lineage);
+        member.synced = true;
+        member.old = old;
+    }
+}
+
+/// The present primary is about to lose its role: until it is in sync with the new one, it lacks what that one writes.
+fn primary_becomes_old(change: &Change<'_>, group: &mut Group) {
+    let since = group.outage.as_ref().map_or(change.now(), |outage| outage.since);
+    let marks = change.level() >= OLD_COPIES_LEVEL;
+    if let Some(member) = group.members.get_mut(&group.primary).filter(|_| marks) {
+        member.old.get_or_insert(OldCopy::Since(since));
+    }
+}
+
+/// Notes where the new primary has left the history of the former one: the next switch overwrites that in Redis.
+fn leave_history(change: &Change<'_>, group: &mut Group, proof: &SwitchProof, kind: FailoverKind) {
+    if change.level() >= FORKS_LEVEL
+        && let Some(switch) = group.switches.last_mut()
+    {
+        switch.fork.clone_from(&proof.fork);
+        // After a coordinated failover the former primary has nothing alone, whatever becomes of its process.
+        let former = group
+            .members
+            .get(&switch.from)
+            .filter(|_| kind != FailoverKind::Coordinated);
+        switch.from_run_id = former.and_then(|member| member.run_id.clone());
+        switch.to_run_id = (change.level() >= EVIDENCE_LEVEL).then(|| proof.run_id.clone());
+    }
+}
+
+/// The one place where a group gets another address.
+pub(super) fn switch(
+    change: &mut Change<'_>,
+    group: &mut Group,
+    (to, from_host): (Address, Option<HostName>),
+    automatic: bool,
+) {
+    let from = group.primary;
+    group.primary = to;
+    group.config_epoch = group.epoch;
+    group.outage = None;
+    group.abort = None;
+    group.unproven = false;
+    let switch = Switch {
+        revision: change.revision,
+        from,
+        from_host,
+        to,
+        epoch: group.epoch,
+        at: change.now(),
+        automatic,
+        fork: None,
+        from_run_id: None,
+        to_run_id: None,
+    };
+    group.switches.push(switch);
+    let excess = group.switches.len().saturating_sub(Group::SWITCHES_MAX);
+    group.switches.drain(..excess);
+    if from == to {
+        // Reinstated: the brake counts it, clients have nothing to learn.
+        return;
+    }
+    group.wish = None;
+    if change.level() < HALVES_LEVEL {
+        // Nodes of earlier versions forget them, although an order to one may still take effect.
+        group.given_up.clear();
+    }
+    group.given_up.remove(&to);
+    if Regions::of(change.state).is_none_or(|regions| regions.of_ip(from.ip) != regions.of_ip(group.primary.ip)) {
+        // A keeper stands beside the primary.
+        group.keeper = None;
+    }
+    planned::primary_moved(change, group.id, from, to, automatic);
+    change.tell(
+        group.id,
+        EventKind::Switch {
+            group: group.name.clone(),
+            from,
+            to,
+        },
+    );
+    let twin = group.failover.as_ref().and_then(|open| open.twin.as_ref());
+    let leaves = |split: &Split| twin.is_some_and(|twin| split.instances.contains(&twin.address));
+    // A part that leaves now takes its instances along, and the former primary serves neither.
+    let parting = change.state.splits().find(|(_, _, split)| leaves(split));
+    let parting: Vec<Address> = parting.map_or_else(Vec::new, |(_, _, split)| split.instances.clone());
+    let stays = |address: &Address| twin.is_none() || *address != from && !parting.contains(address);
+    for (address, _) in group.replicas().filter(|(address, _)| stays(address)) {
+        change.tell(group.id, EventKind::Replica(replica_of(group, *address)));
+    }
+    // Clients may know the group by the name of a part that has yet to leave it.
+    let is_still_part = |split: &Split| split.is_pending() && split.from == group.name && !leaves(split);
+    let parts = change.state.splits().filter(|(_, _, split)| is_still_part(split));
+    for name in parts.map(|(_, name, _)| name.clone()).collect::<Vec<_>>() {
+        change.tell(group.id, EventKind::Switch { group: name, from, to });
+    }
+}
+
+pub(super) fn abort((mut group, failover): Open, change: &mut Change<'_>, fault: &Fault) -> Result<(), Rejection> {
+    if !failover.is_undecided() {
+        return Err(Rejection::NoSuchFailover);
+    }
+    group.failover = None;
+    // Regions may be declared before the candidate answers again.
+    if Regions::of(change.state).is_some() || change.level() >= super::EVIDENCE_LEVEL {
+        group.given_up.insert(failover.candidate, change.now());
+        if matches!(failover.stage, Stage::Undo { .. }) && change.level() >= HALVES_LEVEL {
+            group.given_up.insert(failover.old_primary, change.now());
+        }
+    }
+    group.abort = Some(Abort {
+        epoch: failover.epoch,
+        at: change.now(),
+        fault: fault.clone(),
+        replicas: BTreeMap::new(),
+    });
+    match fault {
+        Fault::PrimaryBack => {
+            group.outage = None;
+            change.tell(group.id, EventKind::OutageOver(primary_of(&group)));
+        }
+        Fault::NoGoodReplica => change.tell(group.id, EventKind::AbortNoGoodReplica(primary_of(&group))),
+        Fault::Candidate(_) | Fault::Timeout => {
+            change.tell(group.id, EventKind::AbortReplicaTimeout(primary_of(&group)))
+        }
+        Fault::Primary(_) => change.tell(group.id, EventKind::AbortPrimaryTimeout(primary_of(&group))),
+    }
+    change.put(group);
+    Ok(())
+}
+
+pub(super) fn undo((mut group, mut failover): Open, change: &mut Change<'_>, fault: &Fault) -> Result<(), Rejection> {
+    if failover.stage != Stage::Promote || failover.kind != FailoverKind::Coordinated {
+        return Err(Rejection::NoSuchFailover);
+    }
+    failover.stage = Stage::Undo { fault: fault.clone() };
+    group.failover = Some(failover);
+    change.put(group);
+    Ok(())
+}
+
+pub(super) fn reconfigured(
+    (mut group, mut failover): Open,
+    change: &mut Change<'_>,
+    reached: &BTreeMap<Address, Progress>,
+) -> Result<(), Rejection> {
+    let Stage::Reconfigure { steps } = &mut failover.stage else {
+        return Err(Rejection::NoSuchFailover);
+    };
+    for (address, step) in reached {
+        let Some(current) = steps.get_mut(address) else {
+            continue;
+        };
+        let from = std::mem::replace(current, (*step).max(*current));
+        tell_steps(change, &group, *address, from, *current);
+    }
+    group.failover = Some(failover);
+    change.put(group);
+    Ok(())
+}
+
+/// Publishes every step between `from` and `to`, so that no subscriber sees a replica done that was never sent.
+fn tell_steps(change: &mut Change<'_>, group: &Group, address: Address, from: ReconfStep, to: ReconfStep) {
+    let replica = || replica_of(group, address);
+    if to == ReconfStep::GivenUp {
+        if from != to {
+            change.tell(group.id, EventKind::ReconfTimeout(replica()));
+        }
+        return;
+    }
+    for step in [ReconfStep::Sent, ReconfStep::InProgress, ReconfStep::Done] {
+        if step <= from || step > to {
+            continue;
+        }
+        let kind = match step {
+            ReconfStep::Sent => EventKind::ReconfSent(replica()),
+            ReconfStep::InProgress => EventKind::ReconfInProgress(replica()),
+            _ => EventKind::ReconfDone(replica()),
+        };
+        change.tell(group.id, kind);
+    }
+}
+
+pub(super) fn end((mut group, failover): Open, change: &mut Change<'_>, timed_out: bool) -> Result<(), Rejection> {
+    if failover.is_undecided() {
+        return Err(Rejection::NoSuchFailover);
+    }
+    group.failover = None;
+    if timed_out {
+        change.tell(group.id, EventKind::FailoverEndForTimeout(primary_of(&group)));
+    }
+    change.tell(group.id, EventKind::FailoverEnd(primary_of(&group)));
+    change.put(group);
+    Ok(())
+}
+
+pub(super) fn adopt(
+    mut group: Group,
+    change: &mut Change<'_>,
+    primary: Address,
+    proof: &SwitchProof,
+) -> Result<(), Rejection> {
+    if primary == group.primary || !group.members.contains_key(&primary) {
+        return Err(Rejection::NotACandidate);
+    }
+    group.epoch += 1;
+    change.tell(group.id, EventKind::NewEpoch(group.epoch));
+    primary_becomes_old(change, &mut group);
+    record(&mut group, primary, proof, None);
+    let from_host = group.hosts.get(&group.primary).cloned();
+    switch(change, &mut group, (primary, from_host), false);
+    leave_history(change, &mut group, proof, FailoverKind::Operator);
+    change.put(group);
+    Ok(())
+}
+
+pub(super) fn repaired(group: &Group, change: &mut Change<'_>, member: Address, was_primary: bool) {
+    let replica = replica_of(group, member);
+    let kind = if was_primary {
+        EventKind::ConvertToReplica(replica)
+    } else {
+        EventKind::FixReplica(replica)
+    };
+    change.tell(group.id, kind);
+    change.mark();
+}

@@ -1,0 +1,309 @@
+//! `apply` of a fleet file: pools, new groups and removed ones, in one entry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::pools::{Pool, PoolConfig, PoolName, Split};
+use cfgserver_model::{
+    Address, By, GroupName, HostName, OwnSettings, RedisClusterName, Revision, RunId, Setting, Timestamp, settings,
+};
+use serde::{Deserialize, Serialize};
+
+use super::joined::{self, AppliedJoined, JOINED_LEVEL};
+use super::redis_clusters::{self, AppliedRedisCluster, REDIS_CLUSTERS_LEVEL};
+use crate::apply::Change;
+use crate::inherit::{Heirs, INHERITS};
+use crate::splits::SPLITS_LEVEL;
+use crate::{
+    NAMES_LEVEL, NewMembers, NewRollout, ReadZones, Rejection, groups, hosts, members, reads, rollout, splits,
+};
+
+/// Everything that one `apply` changes. Each object has the revision that it was planned on, so that nothing is
+/// overwritten that changed since.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FleetChange {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub groups: BTreeMap<GroupName, NewGroup>,
+    /// New, changed and removed pools.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: BTreeMap<PoolName, PoolChange>,
+    /// Servers that are to get groups of their own, by the names of these groups.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub splits: BTreeMap<PoolName, BTreeMap<GroupName, Split>>,
+    /// Settings that the groups of pools inherit from now on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pool_settings: BTreeMap<PoolName, OwnSettings>,
+    /// Own settings of groups that exist.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub settings: BTreeMap<GroupName, OwnChange>,
+    /// Groups to remove, with the revision that created each.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed: BTreeMap<GroupName, Revision>,
+    /// What the file says of groups that exist: it is as it should be, and from now on set by `apply`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub applied: BTreeMap<GroupName, AppliedGroup>,
+    /// Groups that are to have other instances.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub members: BTreeMap<GroupName, NewMembers>,
+    /// New, changed and removed Redis Clusters.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub redis_clusters: BTreeMap<RedisClusterName, AppliedRedisCluster>,
+    /// Pools that are joined from now on, in another way, or no longer.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub joined: BTreeMap<PoolName, AppliedJoined>,
+    /// What the file says besides pools and groups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<AppliedFile>,
+    /// Gives instances the Redis settings that are wanted of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<NewRollout>,
+}
+
+impl FleetChange {
+    /// The level that the cluster must have for this, and for every setting in it.
+    pub(super) fn level(&self) -> u32 {
+        let groups = self.groups.values().map(|group| &group.own);
+        let applied = self.applied.values().map(|applied| &applied.own);
+        let file = self.file.iter().map(|file| &file.defaults);
+        let own = groups.chain(applied).chain(file).chain(self.pool_settings.values());
+        let changed = self.settings.values().flat_map(|own| &own.settings);
+        let settings = own.flat_map(|own| &own.settings).chain(changed);
+        let configs = || self.pools.values().filter_map(|pool| pool.config.as_ref());
+        let limits = configs()
+            .any(|config| config.requests_per_second > 0 || !config.clients.is_empty() || !config.home.is_empty());
+        let splits = !self.splits.is_empty() || configs().any(|config| !config.parts.is_empty());
+        let regions = self.file.as_ref().is_some_and(|file| !file.regions.is_empty());
+        let least = match (limits, splits, regions) {
+            _ if self.applied.values().any(|applied| !applied.hosts.is_empty()) => NAMES_LEVEL,
+            _ if !self.redis_clusters.is_empty() => REDIS_CLUSTERS_LEVEL,
+            _ if !self.joined.is_empty() => JOINED_LEVEL,
+            (true, ..) => POOL_LIMITS_LEVEL,
+            (_, true, _) => SPLITS_LEVEL,
+            (.., true) => REGIONS_LEVEL,
+            _ => INHERITS,
+        };
+        settings.map(settings::level).fold(least, u32::max)
+    }
+}
+
+/// A group that is made from its instances.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewGroup {
+    /// The instance that is the primary.
+    pub primary: Address,
+    /// All instances, in the order of the file, with the process of each that has yet to be made a replica: it was found
+    /// empty, and no other one may lose its data.
+    pub instances: Vec<(Address, Option<RunId>)>,
+    /// Down votes that a failover asks for, at least 1.
+    pub quorum: u32,
+    /// What it does not inherit.
+    #[serde(default, skip_serializing_if = "OwnSettings::is_empty")]
+    pub own: OwnSettings,
+}
+
+/// What becomes of a group's own settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnChange {
+    /// The revision of the last change by an operator.
+    pub on: Revision,
+    /// Settings to change, or to inherit again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<Setting>,
+    /// All own settings of its Redis instances, if they change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redis: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolChange {
+    /// The revision of the last change of its configuration; 0 if there is no such pool.
+    pub on: Revision,
+    /// Its new configuration; `None` removes it.
+    pub config: Option<Arc<PoolConfig>>,
+}
+
+/// From this level on all nodes know regions.
+pub(super) const REGIONS_LEVEL: u32 = 4;
+/// From this level on all nodes keep [`PoolConfig::requests_per_second`], [`PoolConfig::clients`] and [`PoolConfig::home`].
+const POOL_LIMITS_LEVEL: u32 = 5;
+/// From this level on all nodes keep [`AppliedGroup::observed`].
+pub(super) const OBSERVED_LEVEL: u32 = 4;
+/// From this level on all nodes keep [`AppliedFile::splits`].
+pub const BEGUN_SPLITS_LEVEL: u32 = 5;
+
+/// What the last `apply` set of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AppliedGroup {
+    /// Its instances, in the order of the file.
+    pub instances: Vec<Address>,
+    /// Those that the file gave by name. Their addresses here move with the members.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<Address, HostName>,
+    #[serde(skip_serializing_if = "OwnSettings::is_empty")]
+    pub own: OwnSettings,
+    /// It is in mode `observe` because Sentinels watched it, and no file says so. Nodes of earlier versions do not keep this: they
+    /// take the mode for an operator's.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub observed: bool,
+}
+
+/// What the last `apply` set besides pools and groups, and which files were applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AppliedFile {
+    pub zones: BTreeMap<String, Vec<String>>,
+    /// Regions, each with its zones.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub regions: BTreeMap<String, Vec<String>>,
+    /// Digests of the files that were applied, the last one at the end.
+    pub digests: Vec<String>,
+    /// What all groups inherit.
+    #[serde(skip_serializing_if = "OwnSettings::is_empty")]
+    pub defaults: OwnSettings,
+    /// Splits that were begun, by the names of the new groups, each with its instances. A group that did not become one is a part of
+    /// another one because an operator wants that.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub splits: BTreeMap<GroupName, Vec<Address>>,
+    /// The names of the files that were applied last.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by: By,
+    /// The zones, once somebody has asked for them.
+    #[serde(skip)]
+    pub read_zones: ReadZones,
+}
+
+impl AppliedFile {
+    /// How many files are remembered, to recognise an old one.
+    pub const DIGESTS_MAX: usize = 32;
+}
+
+pub(super) fn apply(change: &mut Change<'_>, wanted: &FleetChange) -> Result<(), Rejection> {
+    // Taken apart: a new part does not compile until it is applied.
+    let FleetChange {
+        groups,
+        pools,
+        splits: new_splits,
+        pool_settings,
+        settings,
+        removed,
+        applied,
+        members: wanted_members,
+        redis_clusters: clusters,
+        joined: sections,
+        file,
+        rollout,
+    } = wanted;
+    for (name, group) in groups {
+        groups::form(change, name, group)?;
+    }
+    for (name, pool) in pools {
+        put_pool(change, name, pool)?;
+    }
+    for (name, new) in new_splits {
+        splits::begin(change, name, new)?;
+    }
+    for (name, own) in pool_settings {
+        let pool = change.state.pool(name.as_str()).ok_or(Rejection::Moved)?;
+        let mut pool = Pool::clone(pool);
+        pool.own = Arc::new(own.clone());
+        change.put_pool(pool);
+    }
+    for (name, wanted) in settings {
+        groups::set_own(change, name, wanted)?;
+    }
+    for (name, created) in removed {
+        let known = change.state.group_named(name.as_str());
+        if known.is_none_or(|group| group.created != *created) {
+            return Err(Rejection::Moved);
+        }
+        groups::remove(change, name)?;
+    }
+    for (name, new) in wanted_members {
+        let group = change
+            .state
+            .group_named(name.as_str())
+            .cloned()
+            .ok_or(Rejection::Moved)?;
+        members::want(change, &group, new)?;
+    }
+    for (name, wanted) in clusters {
+        redis_clusters::configure(change, name, wanted)?;
+    }
+    for (name, wanted) in sections {
+        joined::configure(change, name, wanted)?;
+    }
+    for name in pools.keys() {
+        splits::end_unwanted(change, name)?;
+    }
+    for (name, applied) in applied {
+        let id = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?.id;
+        hosts::name_given(change, id, &applied.hosts);
+        let applied = AppliedGroup {
+            observed: applied.observed && change.level() >= OBSERVED_LEVEL,
+            ..applied.clone()
+        };
+        change.put_applied(id, applied);
+    }
+    if let Some(file) = file {
+        if change
+            .state
+            .defaults()
+            .is_none_or(|defaults| *defaults != file.defaults)
+        {
+            change.heirs = Heirs::All;
+        }
+        let file = AppliedFile {
+            at: Some(change.now()),
+            by: change.author(),
+            ..file.clone()
+        };
+        let before = change.state.header_mut().fleet.replace(Arc::new(file));
+        change.mark();
+        reads::locate(change, before.as_deref());
+    }
+    if let Some(wanted) = rollout {
+        rollout::begin(change, wanted);
+    }
+    Ok(())
+}
+
+fn put_pool(change: &mut Change<'_>, name: &PoolName, wanted: &PoolChange) -> Result<(), Rejection> {
+    let present = change.state.pool(name.as_str()).cloned();
+    if present.as_ref().map_or(0, |pool| pool.changed) != wanted.on {
+        return Err(Rejection::Moved);
+    }
+    let Some(config) = &wanted.config else {
+        change.take_pool(name);
+        return Ok(());
+    };
+    config.check().map_err(|_| Rejection::Invalid)?;
+    let exists = |group: &GroupName| change.state.group_named(group.as_str()).is_some();
+    if !config.servers.iter().all(|server| exists(&server.group)) {
+        return Err(Rejection::NoSuchGroup);
+    }
+    // The keys of another pool would go along with those of its group, and be deleted.
+    for server in &config.servers {
+        let mut splits = change.state.splits();
+        let parted = splits.find(|(pool, _, split)| pool.name != *name && split.kin.contains(&server.group));
+        if let Some((pool, ..)) = parted {
+            return Err(Rejection::InPool(pool.name.clone()));
+        }
+    }
+    let (config, revision) = (config.clone(), change.revision);
+    change.put_pool(match present {
+        Some(pool) => {
+            // After a restore, the version shows that a file was applied.
+            let limited = pool.with_same_document(&config);
+            let limited = limited.filter(|_| !change.state.is_from_backup(&pool));
+            limited.unwrap_or_else(|| pool.configured(config, revision))
+        }
+        None => Pool::new(name.clone(), config, revision),
+    });
+    Ok(())
+}

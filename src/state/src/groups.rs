@@ -1,0 +1,402 @@
+//! What operators do to groups, and what the leader learns about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::{
+    Address, EventKind, Failover, FailoverKind, Group, GroupConfig, GroupId, GroupName, GroupOwn, Member, Membership,
+    Monitored, OwnSettings, RunId, Setting, settings,
+};
+
+use crate::apply::{Change, primary_of, replica_of};
+use crate::failover::switch;
+use crate::inherit::INHERITS;
+use crate::relocate::release_quarantined;
+use crate::{AppliedGroup, EVIDENCE_LEVEL, MemberFacts, NewGroup, Outcome, OwnChange, Rejection, ResetGroup};
+
+/// From this level on every node keeps [`Member::old`].
+pub const OLD_COPIES_LEVEL: u32 = 4;
+
+pub(super) fn monitor(
+    change: &mut Change<'_>,
+    name: &GroupName,
+    wanted: &Monitored,
+    settings: &[Setting],
+) -> Result<(), Rejection> {
+    if wanted.quorum == 0 {
+        return Err(Rejection::Invalid);
+    }
+    if let Some(group) = change.state.group_named(name.as_str()) {
+        let current = Monitored {
+            address: group.primary,
+            host: group.hosts.get(&group.primary).cloned(),
+            quorum: group.config.quorum,
+        };
+        let same = wanted.same_as(&group.monitored) || wanted.same_as(&current);
+        return if same { Ok(()) } else { Err(Rejection::DuplicateName) };
+    }
+    if change.state.group_before_split(name.as_str()).is_some() {
+        return Err(Rejection::DuplicateName);
+    }
+    release_quarantined(change, wanted.address)?;
+    let members = BTreeMap::from([(wanted.address, Member::default())]);
+    let mut own = OwnSettings::default();
+    own.settings.push(Setting::Quorum(wanted.quorum));
+    own.settings.extend_from_slice(settings);
+    create(change, name, wanted, &own, members)?;
+    Ok(())
+}
+
+/// Makes a group from its instances. Those that have a process on record were found empty: as members they are made
+/// replicas of the primary, like any other member that strayed.
+pub(super) fn form(change: &mut Change<'_>, name: &GroupName, wanted: &NewGroup) -> Result<(), Rejection> {
+    let known = change.state.group_named(name.as_str()).cloned();
+    if known.as_ref().is_some_and(|known| !known.unproven) || change.state.group_before_split(name.as_str()).is_some() {
+        return Err(Rejection::Moved);
+    }
+    let member = |(address, run_id): &(Address, Option<RunId>)| {
+        let member = Member {
+            joining: run_id.is_some(),
+            run_id: run_id.clone(),
+            ..Member::default()
+        };
+        (*address, member)
+    };
+    let members: BTreeMap<_, _> = wanted.instances.iter().map(member).collect();
+    if wanted.quorum == 0 || members.len() != wanted.instances.len() || !members.contains_key(&wanted.primary) {
+        return Err(Rejection::Invalid);
+    }
+    if let Some(known) = known {
+        return form_anew(change, &known, wanted, members);
+    }
+    let monitored = Monitored {
+        address: wanted.primary,
+        host: None,
+        quorum: wanted.quorum,
+    };
+    let id = create(change, name, &monitored, &wanted.own, members)?;
+    let applied = AppliedGroup {
+        instances: wanted.instances.iter().map(|(address, _)| *address).collect(),
+        own: wanted.own.clone(),
+        ..AppliedGroup::default()
+    };
+    change.put_applied(id, applied);
+    Ok(())
+}
+
+/// Gives a group of a backup, whose primary was not found, the instances that it has now.
+fn form_anew(
+    change: &mut Change<'_>,
+    known: &Group,
+    wanted: &NewGroup,
+    members: BTreeMap<Address, Member>,
+) -> Result<(), Rejection> {
+    let id = known.id;
+    for address in members.keys() {
+        if let Some(other) = change.state.group_at(*address).filter(|other| other.id != id) {
+            return Err(Rejection::AddressTaken(other.name.clone()));
+        }
+        if let Some(other) = change.state.outsider(*address).filter(|other| *other != id) {
+            let name = change.state.group(other).map(|group| group.name.clone());
+            return Err(name.map_or(Rejection::Moved, Rejection::Outsider));
+        }
+    }
+    if change.state.membership(id).is_some() {
+        change.put_membership(id, Membership::default());
+    }
+    let mut group = known.clone();
+    let from_host = group.hosts.remove(&group.primary);
+    group.hosts.clear();
+    group.other_addresses.clear();
+    (group.members, group.failover, group.unproven) = (members, None, false);
+    group.epoch += 1;
+    change.tell(id, EventKind::NewEpoch(group.epoch));
+    switch(change, &mut group, (wanted.primary, from_host), false);
+    for (address, _) in group.replicas() {
+        change.tell(id, EventKind::Replica(replica_of(&group, *address)));
+    }
+    change.put(group);
+    let mut applied = change
+        .state
+        .applied(id)
+        .map(|applied| applied.as_ref().clone())
+        .unwrap_or_default();
+    applied.hosts.clear();
+    applied.instances = wanted.instances.iter().map(|(address, _)| *address).collect();
+    change.put_applied(id, applied);
+    Ok(())
+}
+
+pub(super) fn create(
+    change: &mut Change<'_>,
+    name: &GroupName,
+    wanted: &Monitored,
+    own: &OwnSettings,
+    members: BTreeMap<Address, Member>,
+) -> Result<GroupId, Rejection> {
+    let (primary, quorum) = (wanted.address, wanted.quorum);
+    if let Some(other) = members.keys().find_map(|address| change.state.group_at(*address)) {
+        return Err(Rejection::AddressTaken(other.name.clone()));
+    }
+    if change.state.redis_cluster(name.as_str()).is_some() {
+        return Err(Rejection::DuplicateName);
+    }
+    if let Some(node) = members
+        .keys()
+        .find(|address| change.state.redis_cluster_at(**address).is_some())
+    {
+        return Err(Rejection::ClusterNode(*node));
+    }
+    let outside = members.keys().find_map(|address| change.state.outsider(*address));
+    if let Some(other) = outside.and_then(|id| change.state.group(id)) {
+        return Err(Rejection::Outsider(other.name.clone()));
+    }
+    let mut config = GroupConfig {
+        quorum,
+        ..GroupConfig::default()
+    };
+    for setting in &own.settings {
+        settings::put(&mut config, setting).ok_or(Rejection::Invalid)?;
+    }
+    let name_of = |setting: &Setting| settings::row(setting).name.into();
+    let own = match change.level() >= INHERITS {
+        false => GroupOwn::default(),
+        true => GroupOwn {
+            names: Some(own.settings.iter().map(name_of).collect()),
+            redis: own.redis.clone(),
+            changed: change.revision,
+        },
+    };
+    change.heirs.add([name]);
+    let header = change.state.header_mut();
+    header.next_group += 1;
+    let group = Group {
+        id: GroupId(header.next_group),
+        name: name.clone(),
+        monitored: wanted.clone(),
+        config,
+        own,
+        primary,
+        members,
+        hosts: wanted.host.iter().map(|host| (primary, host.clone())).collect(),
+        other_addresses: BTreeMap::new(),
+        epoch: 0,
+        config_epoch: 0,
+        failover: None,
+        outage: None,
+        switches: Vec::new(),
+        abort: None,
+        histories: Vec::new(),
+        wish: None,
+        unproven: false,
+        lost: None,
+        bridges: BTreeSet::new(),
+        keeper: None,
+        given_up: BTreeMap::new(),
+        version: change.revision,
+        created: change.revision,
+    };
+    change.tell(
+        group.id,
+        EventKind::Monitor {
+            primary: primary_of(&group),
+            quorum,
+        },
+    );
+    let id = group.id;
+    for (address, _) in group.replicas() {
+        change.tell(id, EventKind::Replica(replica_of(&group, *address)));
+    }
+    change.put(group);
+    Ok(id)
+}
+
+/// MONITOR and SET in one entry. The quorum is a setting like the others where the group exists.
+pub(super) fn configure(
+    change: &mut Change<'_>,
+    name: &GroupName,
+    wanted: &Monitored,
+    settings: &[Setting],
+) -> Result<(), Rejection> {
+    let Some(group) = change.state.group_named(name.as_str()).cloned() else {
+        monitor(change, name, wanted, &[])?;
+        return set(change, name, settings);
+    };
+    let named = group.hosts.get(&group.primary);
+    let same_name = named.is_some() && named == wanted.host.as_ref() && group.primary.port == wanted.address.port;
+    if group.primary != wanted.address && !same_name {
+        return Err(Rejection::DuplicateName);
+    }
+    let mut config = group.config.clone();
+    let mut differing = Vec::new();
+    for setting in [Setting::Quorum(wanted.quorum)].iter().chain(settings) {
+        let before = config.clone();
+        settings::put(&mut config, setting).ok_or(Rejection::Invalid)?;
+        // The same value may be inherited, and an own one may be inherited from now on.
+        let takes_back = matches!(setting, Setting::Inherit(_));
+        if config != before || group.own.has(settings::row(setting).name) == takes_back {
+            differing.push(setting.clone());
+        }
+    }
+    if differing.is_empty() {
+        return Ok(());
+    }
+    set(change, name, &differing)
+}
+
+pub(super) fn remove(change: &mut Change<'_>, name: &GroupName) -> Result<(), Rejection> {
+    let id = change
+        .state
+        .group_named(name.as_str())
+        .ok_or(Rejection::NoSuchGroup)?
+        .id;
+    if let Some(pool) = change.state.pools_of(name).first() {
+        return Err(Rejection::InPool(pool.clone()));
+    }
+    let group = change.state.group(id);
+    let failover = group.and_then(|group| group.failover.as_ref());
+    if failover.is_some_and(|open| open.kind == FailoverKind::Coordinated && open.is_undecided()) {
+        // The primary may hold writes back, or have stepped down: without the group no node would undo that.
+        return Err(Rejection::InProgress);
+    }
+    if let Some(group) = change.take(id) {
+        change.tell(id, EventKind::Unmonitor(primary_of(&group)));
+    }
+    Ok(())
+}
+
+pub(super) fn set(change: &mut Change<'_>, name: &GroupName, settings: &[Setting]) -> Result<(), Rejection> {
+    let group = change.state.group_named(name.as_str()).ok_or(Rejection::NoSuchGroup)?;
+    let mut group = group.as_ref().clone();
+    let level = change.level();
+    for setting in settings {
+        let value = put_own(&mut group, setting, level).ok_or(Rejection::Invalid)?;
+        let kind = EventKind::Set {
+            primary: primary_of(&group),
+            option: Arc::from(settings::row(setting).name),
+            value: Arc::from(value.as_str()),
+        };
+        change.tell(group.id, kind);
+    }
+    put_set(change, group);
+    Ok(())
+}
+
+/// What `apply` changes of a group's own settings. Clients get no event for each: there may be thousands.
+pub(super) fn set_own(change: &mut Change<'_>, name: &GroupName, wanted: &OwnChange) -> Result<(), Rejection> {
+    let group = change.state.group_named(name.as_str()).ok_or(Rejection::Moved)?;
+    if group.own.changed != wanted.on {
+        return Err(Rejection::Moved);
+    }
+    let mut group = group.as_ref().clone();
+    let level = change.level();
+    for setting in &wanted.settings {
+        put_own(&mut group, setting, level).ok_or(Rejection::Invalid)?;
+    }
+    if let Some(redis) = &wanted.redis {
+        group.own.redis.clone_from(redis);
+    }
+    put_set(change, group);
+    Ok(())
+}
+
+/// Puts a setting of an operator in its place: from now on the group has it of its own, or inherits it again.
+///
+/// A group that inherited nothing has all settings of the cluster's level of its own. Not all of the table: a newer node has
+/// more of them, and must come to the same state.
+fn put_own(group: &mut Group, setting: &Setting, level: u32) -> Option<String> {
+    let value = settings::put(&mut group.config, setting)?;
+    let name = settings::row(setting).name;
+    if matches!(setting, Setting::Inherit(_)) {
+        let known = settings::TABLE.iter().filter(|row| row.level <= level.max(INHERITS));
+        let all = || known.map(|row| row.name.into()).collect();
+        group.own.names.get_or_insert_with(all).remove(name);
+    } else if let Some(names) = &mut group.own.names {
+        names.insert(name.into());
+    }
+    Some(value)
+}
+
+/// Puts a group back whose own settings may have changed.
+fn put_set(change: &mut Change<'_>, mut group: Group) {
+    let before = change.state.group(group.id);
+    if before.is_some_and(|before| before.config == group.config && before.own == group.own) {
+        return change.mark();
+    }
+    if change.level() >= INHERITS {
+        group.own.changed = change.revision;
+    }
+    change.heirs.add([&group.name]);
+    change.put(group);
+}
+
+pub(super) fn reset(change: &mut Change<'_>, resets: &[ResetGroup]) -> Result<Outcome, Rejection> {
+    let mut groups = Vec::with_capacity(resets.len());
+    for reset in resets {
+        let group = change.planned(reset.group, reset.on)?;
+        if group.failover.as_ref().is_some_and(Failover::is_undecided) {
+            return Err(Rejection::InProgress);
+        }
+        groups.push((group, reset));
+    }
+    for (mut group, reset) in groups {
+        let primary = group.primary;
+        group
+            .members
+            .retain(|address, _| *address == primary || !reset.forget.contains(address));
+        let members = &group.members;
+        group.hosts.retain(|address, _| members.contains_key(address));
+        group.other_addresses.clear();
+        // The operator vouches for the address, as with MONITOR.
+        group.unproven = false;
+        group.failover = None;
+        group.outage = None;
+        group.abort = None;
+        change.tell(group.id, EventKind::Reset(primary_of(&group)));
+        change.put(group);
+    }
+    Ok(Outcome::Count(resets.len() as u64))
+}
+
+pub(super) fn learn(mut group: Group, change: &mut Change<'_>, members: &BTreeMap<Address, MemberFacts>) {
+    let before = group.members.clone();
+    for (address, facts) in members {
+        let elsewhere = change
+            .state
+            .group_at(*address)
+            .is_some_and(|other| other.id != group.id);
+        let is_counted = group.other_addresses.contains_key(address);
+        if elsewhere || is_counted || change.state.outsider(*address).is_some() {
+            continue;
+        }
+        let known = before.get(address);
+        // A leader of an earlier version knows of no priorities: what is on record stays.
+        let priority = facts.priority.or(known.and_then(|known| known.priority));
+        let learnt = Member {
+            priority,
+            // The leader may have planned this before an operator decided otherwise.
+            reads: known.and_then(|known| known.reads.clone()),
+            old: facts.old.filter(|_| change.level() >= OLD_COPIES_LEVEL),
+            ephemeral: facts.ephemeral && change.level() >= EVIDENCE_LEVEL,
+            ..facts.clone()
+        };
+        group.members.insert(*address, learnt);
+        if known.is_none() {
+            change.tell(group.id, EventKind::Replica(replica_of(&group, *address)));
+        }
+    }
+    if without_settings(&group.members) != without_settings(&before) {
+        change.put(group);
+    } else if group.members != before {
+        change.put_unversioned(group);
+    }
+}
+
+/// The members without what is known of their configuration: that changes no version.
+fn without_settings(members: &BTreeMap<Address, Member>) -> BTreeMap<Address, Member> {
+    let mut members = members.clone();
+    for member in members.values_mut() {
+        (member.priority, member.ephemeral) = (None, false);
+    }
+    members
+}

@@ -1,0 +1,179 @@
+//! Changes of primaries, from the state before and after an entry.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Abort, Address, By, Event, EventKind, Fault, Group, ReconfStep, Revision, Stage, Timestamp};
+
+use super::{Happened, HistoryRecord, SwitchKind, Switched};
+use crate::{State, Touched};
+
+/// From this level on, a second instance that lost writes with one switch has a record of its own.
+const SECOND_LOSS_LEVEL: u32 = 5;
+/// Replicas whose faults are named.
+const FAULTS_NAMED: usize = 3;
+
+/// The change of a primary that an entry made or gave up, and the operator who had asked for it.
+pub(super) fn happened(before: &State, after: &State, touched: &Touched) -> Option<(Switched, By)> {
+    let mut changed = touched
+        .groups
+        .iter()
+        .filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
+    changed.find_map(|(old, new)| {
+        let switched = switch(old, new, after).or_else(|| attempt(old, new))?;
+        let by = old.failover.as_ref().and_then(|failover| failover.by.clone());
+        Some((switched, by))
+    })
+}
+
+/// A group that got another primary, or the same one again, with this entry.
+fn switch(old: &Group, new: &Group, after: &State) -> Option<Switched> {
+    let last = new
+        .switches
+        .last()
+        .filter(|switch| switch.revision == after.revision())?;
+    // The same member at another address: its former one may be another member's by now.
+    let is_same_name = |host| new.member_named(host, last.from.port) == Some(last.to);
+    let has_moved =
+        last.from != last.to && (last.to.is_placeholder() || last.from_host.as_ref().is_some_and(is_same_name));
+    let kind = match &old.failover {
+        _ if has_moved => SwitchKind::Readdressed,
+        Some(failover) => failover.kind.into(),
+        None if new.members.contains_key(&last.from) => SwitchKind::Adopted,
+        None => SwitchKind::Readdressed,
+    };
+    Some(with_phases(old, kind, Some(last.to), last.at))
+}
+
+/// A failover that was given up with this entry, or could not be opened.
+fn attempt(old: &Group, new: &Group) -> Option<Switched> {
+    let last = old.abort.as_ref();
+    let abort = new.abort.as_ref()?;
+    if last.is_some_and(|last| (last.epoch, last.at) == (abort.epoch, abort.at)) {
+        return None;
+    }
+    if let Some(failover) = old.failover.as_ref().filter(|_| new.failover.is_none()) {
+        let attempt = with_phases(old, failover.kind.into(), Some(failover.candidate), abort.at);
+        let fault = Some(reason(abort));
+        return Some(Switched { fault, ..attempt });
+    }
+    // The reasons may change often during one outage.
+    let since = old.outage.as_ref().map(|outage| outage.since);
+    let is_known =
+        last.is_some_and(|last| last.fault == Fault::NoGoodReplica && since.is_some_and(|since| last.at >= since));
+    let fault = Some(reason(abort));
+    let attempt = with_phases(old, SwitchKind::Automatic, None, abort.at);
+    (!is_known).then_some(Switched { fault, ..attempt })
+}
+
+fn with_phases(old: &Group, kind: SwitchKind, to: Option<Address>, at: Timestamp) -> Switched {
+    let since = |later: Timestamp, earlier: Timestamp| later.0.saturating_sub(earlier.0);
+    let failover = old.failover.as_ref();
+    let outage = old.outage.as_ref();
+    Switched {
+        group: old.name.clone(),
+        kind,
+        from: old.primary,
+        to,
+        outage_ms: outage.and_then(|outage| Some(since(at, outage.since) + outage.silent_ms?)),
+        opened_ms: failover.and_then(|failover| Some(since(failover.opened_at, outage?.since))),
+        promoted_ms: failover.map(|failover| since(at, failover.opened_at)),
+        followed_ms: None,
+        left_behind: 0,
+        lost: None,
+        fault: None,
+    }
+}
+
+fn reason(abort: &Abort) -> Arc<str> {
+    match &abort.fault {
+        Fault::NoGoodReplica => {
+            let named = abort.replicas.iter().take(FAULTS_NAMED);
+            let named: Vec<String> = named.map(|(address, fault)| format!("{address} {fault}")).collect();
+            match named.len() {
+                0 => "no replica may be promoted".into(),
+                _ => format!("no replica may be promoted: {}", named.join("; ")).into(),
+            }
+        }
+        Fault::Candidate(why) => format!("the candidate failed: {why}").into(),
+        Fault::Primary(why) => format!("the primary failed: {why}").into(),
+        Fault::PrimaryBack => "the primary was back".into(),
+        Fault::Timeout => "failover-timeout ran out".into(),
+    }
+}
+
+/// The record of the switch that has lost what this entry says; a record of its own if the instance was no primary of the group.
+pub(super) fn lost(
+    before: &State,
+    after: &State,
+    events: &[Event],
+    touched: &Touched,
+) -> Option<(Revision, HistoryRecord)> {
+    let groups = touched
+        .groups
+        .iter()
+        .filter_map(|id| Some((before.group(*id)?, after.group(*id)?)));
+    let (group, lost) = groups
+        .filter(|(old, new)| old.lost != new.lost)
+        .find_map(|(_, new)| Some((new, new.lost.as_ref()?)))?;
+    let known = lost.switch.and_then(|revision| {
+        let record = after.history().get(revision)?;
+        let is_of_other = record.lost_by().is_some_and(|other| other != lost.instance);
+        if is_of_other && after.header().level >= SECOND_LOSS_LEVEL {
+            return None;
+        }
+        Some((
+            revision,
+            record.with_switch(|switched| switched.lost = Some(lost.clone()))?,
+        ))
+    });
+    if known.is_some() {
+        return known;
+    }
+    let is_told = events
+        .iter()
+        .any(|event| matches!(event.kind, EventKind::LostWrites { .. }));
+    is_told.then(|| {
+        let switched = Switched {
+            from: lost.instance,
+            lost: Some(lost.clone()),
+            ..with_phases(group, SwitchKind::Stray, Some(group.primary), lost.at)
+        };
+        let record = HistoryRecord {
+            at: lost.at,
+            date: None,
+            by: None,
+            what: Happened::Switched(switched),
+        };
+        (after.revision(), record)
+    })
+}
+
+/// Nodes of an earlier level count the former primary among the replicas that should follow, and all nodes must agree.
+const FORMER_PRIMARY_LEVEL: u32 = 4;
+
+/// The record of a switch whose failover has ended with this entry, with the time until the replicas followed.
+pub(super) fn completed(before: &State, after: &State, events: &[Event]) -> Option<(Revision, HistoryRecord)> {
+    let ended = events
+        .iter()
+        .filter(|event| matches!(event.kind, EventKind::FailoverEnd(_)));
+    let mut ended = ended.filter_map(|event| before.group(event.group?));
+    ended.find_map(|old| {
+        let failover = old.failover.as_ref()?;
+        let Stage::Reconfigure { steps } = &failover.stage else {
+            return None;
+        };
+        let switch = old.switches.last()?;
+        let known = after.history().get(switch.revision)?;
+        // The former primary is down more often than not, and is no replica that was late.
+        let may_be_away = after.header().level >= FORMER_PRIMARY_LEVEL;
+        let should_follow = steps
+            .iter()
+            .filter(|(address, _)| !(may_be_away && **address == switch.from));
+        let left_behind = should_follow.filter(|(_, step)| **step != ReconfStep::Done).count() as u64;
+        let record = known.with_switch(|switched| {
+            switched.followed_ms = Some(after.header().now.0.saturating_sub(switch.at.0));
+            switched.left_behind = left_behind;
+        })?;
+        Some((switch.revision, record))
+    })
+}

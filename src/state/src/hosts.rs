@@ -1,0 +1,121 @@
+//! Members that are known by host names: which ones they are, and the address at which such a member is found now.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, EventKind, Group, GroupId, HostName, Place};
+
+use crate::apply::{Change, replica_of};
+use crate::failover::switch;
+use crate::{Rejection, State};
+
+/// Gives a host name to the member at its address. A name of another group stays there, and a name of another member is
+/// moved by [`readdress`] and [`relocate`](super::relocate) only.
+pub(super) fn name(mut group: Group, change: &mut Change<'_>, hosts: &BTreeMap<Address, HostName>) {
+    let before = group.clone();
+    for (address, host) in hosts {
+        let elsewhere = change
+            .state
+            .group_at(*address)
+            .is_some_and(|other| other.id != group.id);
+        let is_outside = change.state.outsider(*address).is_some();
+        let is_counted = group.other_addresses.contains_key(address);
+        if elsewhere || is_outside || is_counted || group.member_named(host, address.port).is_some() {
+            continue;
+        }
+        if !group.members.contains_key(address) {
+            group.members.entry(*address).or_default();
+            change.tell(group.id, EventKind::Replica(replica_of(&group, *address)));
+        }
+        group.hosts.insert(*address, host.clone());
+    }
+    if group != before {
+        change.put(group);
+    }
+}
+
+/// Records the names by which an operator has given instances that are members, or join.
+pub(super) fn name_given(change: &mut Change<'_>, id: GroupId, hosts: &BTreeMap<Address, HostName>) {
+    let Some(before) = change.state.group(id).filter(|_| !hosts.is_empty()).cloned() else {
+        return;
+    };
+    let mut group = before.as_ref().clone();
+    hosts
+        .iter()
+        .for_each(|(address, host)| name_member(&mut group, *address, host));
+    if group != *before {
+        change.put(group);
+    }
+    if let Some(before) = change.state.membership(id).cloned() {
+        let mut membership = before.as_ref().clone();
+        let joining = hosts
+            .iter()
+            .filter(|(address, _)| before.joining.contains_key(*address));
+        membership
+            .hosts
+            .extend(joining.map(|(address, host)| (*address, host.clone())));
+        if membership != *before {
+            change.put_membership(id, membership);
+        }
+    }
+}
+
+/// Gives a name to a member that has none, unless another member has it.
+pub(super) fn name_member(group: &mut Group, address: Address, host: &HostName) {
+    if group.members.contains_key(&address) && group.member_named(host, address.port).is_none() {
+        group.hosts.entry(address).or_insert_with(|| host.clone());
+    }
+}
+
+impl State {
+    /// Why an instance that an operator has given by name has no address.
+    pub fn why_unresolved(&self, place: &Place) -> String {
+        match self.header().shared.resolve_hostnames {
+            true => format!("the host name of {place} does not resolve"),
+            false => format!("{place} has a host name, which needs: SENTINEL CONFIG SET resolve-hostnames yes"),
+        }
+    }
+}
+
+/// Moves a member to a new address. The member keeps its record; whether the process there is the same is judged as after
+/// any restart. Clients of a primary get a switch like any other, so that their addresses stay one chain.
+pub(super) fn readdress(
+    mut group: Group,
+    change: &mut Change<'_>,
+    from: Address,
+    to: Address,
+) -> Result<(), Rejection> {
+    if let Some(other) = change.state.group_at(to).filter(|other| other.id != group.id) {
+        return Err(Rejection::AddressTaken(other.name.clone()));
+    }
+    if change.state.outsider(to).is_some() {
+        return Err(Rejection::Moved);
+    }
+    let known = group.members.contains_key(&to);
+    let taken = known && (from == group.primary || to == group.primary || group.hosts.contains_key(&to));
+    let (Some(member), Some(host)) = (group.members.remove(&from), group.hosts.remove(&from)) else {
+        return Err(Rejection::Invalid);
+    };
+    if taken || from == to || from.port != to.port {
+        return Err(Rejection::Invalid);
+    }
+    // A member that was discovered at that address meanwhile is the same instance: the newer record counts.
+    let priority = member.priority;
+    let newer = group.members.entry(to).or_insert(member);
+    newer.priority = newer.priority.or(priority);
+    group.hosts.insert(to, host.clone());
+    if group.bridges.remove(&from) {
+        group.bridges.insert(to);
+    }
+    if let Some(abort) = &mut group.abort {
+        abort.replicas.remove(&from);
+    }
+    if from == group.primary {
+        group.epoch += 1;
+        change.tell(group.id, EventKind::NewEpoch(group.epoch));
+        switch(change, &mut group, (to, Some(host)), false);
+    } else {
+        change.tell(group.id, EventKind::Replica(replica_of(&group, to)));
+    }
+    change.put(group);
+    Ok(())
+}

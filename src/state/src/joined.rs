@@ -1,0 +1,183 @@
+//! Joined pools in the state: the fleet file joins them, and operators choose which region decides.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::pools::{Joined, Joins, PoolName, PoolServer, ServerName, StreamCheck};
+use cfgserver_model::{Address, Group, GroupName, Revision};
+use serde::{Deserialize, Serialize};
+
+use super::apply::Change;
+use super::{Rejection, State};
+
+/// From this level on all nodes keep joined pools.
+pub const JOINED_LEVEL: u32 = 5;
+
+/// What `apply` does to one section.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedJoined {
+    /// The revision of its last change; 0 if there is none.
+    pub on: Revision,
+    /// Its pools with their regions; `None` ends it.
+    pub sides: Option<[(PoolName, String); 2]>,
+    /// Of new ones: the side that is filled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fill: Option<usize>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JoinedChange {
+    /// The pools in this region decide from now on.
+    Decide {
+        names: BTreeSet<PoolName>,
+        region: String,
+    },
+    Fill {
+        name: PoolName,
+        pool: PoolName,
+    },
+    /// No relay needs the order to fill with this epoch any more.
+    Filled {
+        name: PoolName,
+        epoch: u64,
+    },
+    Compare {
+        name: PoolName,
+    },
+    Big {
+        name: PoolName,
+    },
+    /// No relay needs the orders up to these times any more.
+    Served {
+        name: PoolName,
+        compare: u64,
+        big: u64,
+    },
+    Check(Option<StreamCheck>),
+    Keepers(BTreeSet<Address>),
+}
+
+impl State {
+    pub fn joins(&self) -> &Joins {
+        &self.header().joins
+    }
+
+    /// The joined pools that a pool is one of.
+    pub fn joined_with(&self, pool: &PoolName) -> Option<(&PoolName, &Joined)> {
+        let mut all = self.joins().pools.iter();
+        all.find(|(_, joined)| joined.side_of(pool).is_some())
+    }
+
+    /// The same for a group.
+    pub fn joined_of(&self, group: &GroupName) -> Option<(&PoolName, &Joined)> {
+        self.pools_of(group).iter().find_map(|pool| self.joined_with(pool))
+    }
+
+    /// The groups that have the same keys, each pair with its first server.
+    pub fn pairs_of(&self, joined: &Joined) -> Vec<(&ServerName, [&Arc<Group>; 2])> {
+        let [Some(one), Some(other)] = joined.pools.each_ref().map(|pool| self.pool(pool.as_str())) else {
+            return Vec::new();
+        };
+        let others = BTreeMap::from_iter(other.config.servers.iter().map(|server| (&server.name, &server.group)));
+        let mut seen = BTreeSet::new();
+        let servers = one.config.servers.iter().filter(|server| seen.insert(&server.group));
+        let pair = |server: &PoolServer| {
+            let other = self.group_named(others.get(&server.name)?.as_str())?;
+            Some([self.group_named(server.group.as_str())?, other])
+        };
+        servers
+            .filter_map(|server| Some((&server.name, pair(server)?)))
+            .collect()
+    }
+}
+
+fn edit(change: &mut Change<'_>, edit: impl FnOnce(&mut Joins) -> Option<()>) -> Result<(), Rejection> {
+    let mut joins = change.state.joins().clone();
+    edit(&mut joins).ok_or(Rejection::Moved)?;
+    if joins.pools.is_empty() {
+        joins.keepers.clear();
+    }
+    if joins != *change.state.joins() {
+        change.state.header_mut().joins = Arc::new(joins);
+        change.mark();
+    }
+    Ok(())
+}
+
+pub(super) fn configure(change: &mut Change<'_>, name: &PoolName, wanted: &AppliedJoined) -> Result<(), Rejection> {
+    let (revision, now) = (change.revision, change.now().0);
+    if wanted.fill.is_some_and(|side| side > 1) {
+        return Err(Rejection::Invalid);
+    }
+    edit(change, |joins| {
+        let before = joins.pools.remove(name);
+        (before.as_ref().map_or(0, |joined| joined.changed) == wanted.on).then_some(())?;
+        let Some(sides) = &wanted.sides else { return Some(()) };
+        let pools = sides.each_ref().map(|(pool, _)| pool.clone());
+        let mut joined = Joined {
+            regions: sides.each_ref().map(|(_, region)| region.clone()),
+            changed: revision,
+            decider: 0,
+            epoch: now,
+            fill: wanted.fill.map(|side| (side, now)),
+            compare: 0,
+            big: 0,
+            pools,
+        };
+        let is_same = |before: &Joined| before.pools.iter().all(|pool| joined.side_of(pool).is_some());
+        if let Some(before) = before.filter(is_same) {
+            let is_turned = before.pools != joined.pools;
+            (joined.epoch, joined.compare, joined.big) = (before.epoch, before.compare, before.big);
+            joined.decider = if is_turned { 0 } else { before.decider };
+            joined.fill = before.fill.map(|(side, epoch)| (side ^ usize::from(is_turned), epoch));
+        }
+        joins.pools.insert(name.clone(), joined);
+        Some(())
+    })
+}
+
+pub(super) fn apply(change: &mut Change<'_>, wanted: &JoinedChange) -> Result<(), Rejection> {
+    let now = change.now().0;
+    edit(change, |joins| {
+        match wanted {
+            JoinedChange::Decide { names, region } => {
+                for name in names {
+                    let joined = joins.pools.get_mut(name)?;
+                    joined.decider = joined.side_in(region)?;
+                }
+            }
+            JoinedChange::Fill { name, pool } => {
+                let joined = joins.pools.get_mut(name)?;
+                joined.fill = Some((joined.side_of(pool)?, now.max(joined.epoch.saturating_add(1))));
+            }
+            JoinedChange::Filled { name, epoch } => {
+                _ = joins.pools.get_mut(name)?.fill.take_if(|(_, its)| its == epoch)
+            }
+            JoinedChange::Compare { name } => joins.pools.get_mut(name)?.compare = now,
+            JoinedChange::Big { name } => joins.pools.get_mut(name)?.big = now,
+            JoinedChange::Served { name, compare, big } => {
+                let joined = joins.pools.get_mut(name)?;
+                for (order, served) in [(&mut joined.compare, compare), (&mut joined.big, big)] {
+                    if *order <= *served {
+                        *order = 0;
+                    }
+                }
+            }
+            JoinedChange::Check(check) => joins.check.clone_from(check),
+            JoinedChange::Keepers(keepers) => joins.keepers.clone_from(keepers),
+        }
+        Some(())
+    })
+}
+
+/// The error names the broken rule.
+pub(super) fn check(state: &State) -> Result<(), String> {
+    for (name, joined) in &state.joins().pools {
+        let has_pools = joined.pools.iter().all(|pool| state.pool(pool.as_str()).is_some());
+        if !has_pools || joined.decider > 1 || joined.fill.is_some_and(|(side, _)| side > 1) {
+            return Err(format!("joined {name}: it needs both of its pools"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,201 @@
+//! What an instance still has of its replication history, and where a keeper goes on in it.
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{Facts, Role};
+
+use super::extent::Extent;
+
+/// How much of a backlog a history begins with at most.
+const BEGIN_BYTES_MAX: u64 = 64 << 20;
+/// So much may be written while a request is on its way.
+const ROOM_BYTES: u64 = 64 << 10;
+/// Redis 6.0.0 to 6.0.3 remove PINGs from a history that replicas have already.
+const FAULTY: [&str; 4] = ["6.0.0", "6.0.1", "6.0.2", "6.0.3"];
+
+/// What `INFO` shows of the history of an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backlog {
+    pub id: String,
+    /// Its former id, and the first offset that this one does not name.
+    former: Option<(String, u64)>,
+    /// The first byte that it still has.
+    first: u64,
+    /// The byte that comes next.
+    next: u64,
+    role: Role,
+    /// It has room for more before it forgets the first byte.
+    has_room: bool,
+}
+
+/// `PSYNC by from`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StreamRequest {
+    pub by: String,
+    /// What the keeper has behind it is not in the history of the instance.
+    pub from: u64,
+    /// Nothing that the keeper has is in the history of the instance, or a part between them is missing.
+    pub begins_anew: bool,
+}
+
+impl Backlog {
+    pub const MISSING: &str = "it keeps no replication backlog yet: it never had a replica";
+
+    /// `first` is the first byte of the backlog, if there is one.
+    pub fn read(facts: &Facts, first: Option<u64>) -> Result<Self, &'static str> {
+        if facts.loading || (facts.role == Role::Replica && !facts.primary_link_up) {
+            return Err("it has no link to its primary");
+        }
+        let lineage = facts.lineage.as_ref();
+        let lineage = lineage.ok_or("it is older than Redis 4.0, or shows no replication ids")?;
+        if FAULTY.contains(&facts.release.version()) {
+            return Err("Redis 6.0.0 to 6.0.3 change their history: upgrade it");
+        }
+        let former = lineage.replid2.as_ref();
+        Ok(Self {
+            id: lineage.replid.to_string(),
+            former: former.map(|former| (former.to_string(), facts.second_offset)),
+            first: first.ok_or(Self::MISSING)?,
+            next: facts.primary_offset + 1,
+            role: facts.role,
+            has_room: false,
+        })
+    }
+
+    /// Takes its size: until it is full, it forgets nothing.
+    #[must_use]
+    pub fn with_size(mut self, bytes: u64) -> Self {
+        let held = self.next - self.first.min(self.next);
+        self.has_room = held + ROOM_BYTES < bytes;
+        self
+    }
+
+    /// Whether it still has the bytes from this offset on.
+    pub fn reaches(&self, offset: u64) -> bool {
+        (self.first..=self.next).contains(&offset)
+    }
+
+    /// Whether it is that of a primary, which takes a keeper for a replica.
+    pub fn is_of_primary(&self) -> bool {
+        self.role == Role::Primary
+    }
+
+    /// What a keeper with this part of the history asks for. `may_begin`: it has tried all instances for a while. Before that, one
+    /// of them may not have followed the new primary yet.
+    pub fn request(&self, has: &Extent, may_begin: bool) -> Result<StreamRequest, &'static str> {
+        let begin = || {
+            // A full one goes on while the request is on its way.
+            let margin = match self.has_room {
+                true => 0,
+                false => (self.next - self.first.min(self.next)) / 4,
+            };
+            Ok(StreamRequest {
+                by: self.id.clone(),
+                from: (self.first + margin).max(self.next.saturating_sub(BEGIN_BYTES_MAX)),
+                begins_anew: true,
+            })
+        };
+        let begin_later = || match may_begin {
+            true => begin(),
+            false => Err("it has another history, or only newer parts of this one"),
+        };
+        let behind = || match may_begin && self.role == Role::Primary {
+            // The primary itself has less, for as long as others were tried: it has lost that part.
+            true => begin(),
+            false => Err("it has less than this keeper"),
+        };
+        if has.is_empty() {
+            return begin();
+        }
+        let ours = &has.ids;
+        let end = self.former.as_ref().filter(|(former, _)| *former == ours.id);
+        let from = match end {
+            _ if self.id == ours.id && has.next > self.next => return behind(),
+            _ if self.id == ours.id => has.next,
+            Some(_) if defects::is_on(Mutation::KeeperKeepsAll) => has.next,
+            Some((_, end)) => has.next.min(*end),
+            // It does not follow the new primary yet.
+            None if ours.former.as_ref().is_some_and(|(former, _)| *former == self.id) => return behind(),
+            None => return begin_later(),
+        };
+        if from < self.first || from < has.first {
+            return begin_later();
+        }
+        Ok(StreamRequest {
+            by: ours.id.clone(),
+            from,
+            begins_anew: false,
+        })
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn backlog(id: &str, former: Option<(&str, u64)>, first: u64, next: u64) -> Backlog {
+        Backlog {
+            id: id.to_owned(),
+            former: former.map(|(former, end)| (former.to_owned(), end)),
+            first,
+            next,
+            role: Role::Primary,
+            has_room: false,
+        }
+    }
+
+    /// The bytes 101 to 200 of `a`.
+    fn extent() -> Extent {
+        Extent {
+            next: 201,
+            ..Extent::begin("a", 101)
+        }
+    }
+
+    #[test]
+    fn a_new_keeper_begins_with_the_backlog_or_most_of_a_full_one() {
+        let begins_at = |first, next| {
+            let backlog = backlog("a", None, first, next).with_size(1 << 20);
+            let request = backlog.request(&Extent::default(), false);
+            let request = request.unwrap();
+            assert!(request.begins_anew);
+            request.from
+        };
+        assert_eq!(begins_at(101, 501), 101);
+        assert_eq!(begins_at(101, 101 + (1 << 20)), 101 + (1 << 18));
+        assert_eq!(begins_at(1, 1 << 30), (1 << 30) - BEGIN_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_stream_goes_on_from_its_last_common_byte() {
+        let from = |backlog: &Backlog, has: &Extent| match backlog.request(has, false) {
+            Ok(request) if !request.begins_anew && request.by == "a" => Ok(request.from),
+            Ok(request) => panic!("{request:?}"),
+            Err(why) => Err(why),
+        };
+        let has = extent();
+        assert_eq!(from(&backlog("a", None, 1, 900), &has), Ok(201));
+        assert_eq!(from(&backlog("b", Some(("a", 300)), 1, 900), &has), Ok(201));
+        let wrote_more = backlog("b", Some(("a", 180)), 1, 900);
+        assert_eq!(from(&wrote_more, &has), Ok(180), "the old primary did");
+        let lags = backlog("a", None, 1, 150);
+        assert!(from(&lags, &has).unwrap_err().contains("less"));
+        for other in [backlog("a", None, 400, 900), backlog("c", Some(("b", 300)), 1, 900)] {
+            assert!(from(&other, &has).unwrap_err().contains("another history"));
+            assert!(other.request(&has, true).unwrap().begins_anew);
+        }
+        let mut renamed = has;
+        renamed.rename("b");
+        let not_yet = backlog("a", None, 1, 900);
+        assert!(
+            from(&not_yet, &renamed).is_err(),
+            "it does not follow the new primary yet"
+        );
+        assert!(not_yet.request(&renamed, true).unwrap().begins_anew, "nor will it");
+        let replica = Backlog {
+            role: Role::Replica,
+            ..not_yet
+        };
+        assert!(replica.request(&renamed, true).is_err());
+    }
+}

@@ -1,0 +1,77 @@
+//! What keepers have found and the state does not know: members of groups, and lost writes.
+
+use std::collections::BTreeMap;
+
+use cfgserver_model::{Address, Age, GroupId, Instant, KeptWrites, Loss, LostWrites, Member, Timestamp};
+
+use super::{Keepers, uncounted};
+use crate::{Command, State};
+
+/// A stray becomes a member when it has been one for so long. Keepers name one that is gone for five seconds, and one that has left by
+/// plan and was forgotten may have to be detached yet.
+const STRAY_FOR_MS: Age = 10_000;
+
+impl Keepers {
+    /// Members of groups that only keepers know: a primary does not list who follows a keeper, and a group that is removed and
+    /// monitored again begins with those that it lists.
+    pub fn found(&mut self, state: &State, now: Instant) -> Vec<Command> {
+        let mut found: BTreeMap<GroupId, BTreeMap<Address, Member>> = BTreeMap::new();
+        let mut strays = BTreeMap::new();
+        for (name, addresses) in self.present(now).flat_map(|keeper| &keeper.strays) {
+            let group = state.group_named(name.as_str());
+            let Some(group) = group.filter(|group| group.failover.is_none()) else {
+                continue;
+            };
+            let is_free =
+                |address: &&Address| state.group_at(**address).is_none() && state.outsider(**address).is_none();
+            for address in addresses.iter().filter(is_free) {
+                let since = self.strays.get(address).copied().unwrap_or(now);
+                strays.insert(*address, since);
+                if now.since(since) >= STRAY_FOR_MS {
+                    found.entry(group.id).or_default().insert(*address, Member::default());
+                }
+            }
+        }
+        self.strays = strays;
+        let learn = |(id, members): (GroupId, BTreeMap<Address, Member>)| {
+            let on = state.group(id)?.version;
+            Some(Command::Learn { group: id, on, members })
+        };
+        found.into_iter().filter_map(learn).collect()
+    }
+
+    /// What keepers have found of lost writes, and the state does not know.
+    pub fn losses(&self, state: &State, now: Instant) -> BTreeMap<GroupId, LostWrites> {
+        let found = self.present(now).flat_map(|keeper| {
+            let lost = keeper.lost.iter();
+            lost.map(|(name, lost)| (keeper.address, name, lost))
+        });
+        let mut news: Vec<(GroupId, LostWrites)> = found
+            .filter_map(|(keeper, name, lost)| {
+                let group = state.group_named(name.as_str())?;
+                let switch = uncounted(group).filter(|switch| switch.revision == lost.switch)?;
+                let kept = KeptWrites {
+                    keeper,
+                    file: lost.file.as_str().into(),
+                };
+                let lost = LostWrites {
+                    instance: switch.from,
+                    at: Timestamp(0),
+                    loss: Loss::Counted(lost.count),
+                    saved: None,
+                    kept: Some(kept),
+                    switch: Some(lost.switch),
+                    run_id: None,
+                };
+                Some((group.id, lost))
+            })
+            .collect();
+        // All keepers of a region have the same groups: the one that has come furthest knows most.
+        let writes = |lost: &LostWrites| match lost.loss {
+            Loss::Counted(count) => count.writes,
+            Loss::Unknown { .. } => 0,
+        };
+        news.sort_by_key(|(_, lost)| writes(lost));
+        news.into_iter().collect()
+    }
+}

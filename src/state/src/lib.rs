@@ -1,0 +1,89 @@
+//! The replicated state machine: `apply(&mut State, Entry) -> Applied`.
+//!
+//! ```text
+//! Entry { command, at, by } -> apply -> State', Applied { outcome, events, touched }
+//! ```
+//!
+//! Pure and total: it cannot fail, does not read a clock (time comes in the entry and never goes back)
+//! and gives the same bytes on every node. A refused command is a value, and so is a broken invariant.
+//! This crate must not touch the log or the disk, or decide what to do next.
+//!
+//! The modules hold what is derived from the state or reported beside it: [`sentinel`] (the exact bytes of
+//! Sentinel's replies and events), [`backup`], [`scripts`], and the registries of [`proxies`], [`keepers`] and
+//! [`foreign_sentinels`]. They are pure as well.
+#![warn(clippy::float_arithmetic)] // rounding may differ between machines
+
+pub mod backup;
+pub mod foreign_sentinels;
+pub mod keepers;
+pub mod proxies;
+pub mod scripts;
+pub mod sentinel;
+
+mod apply;
+mod bridges;
+mod cluster_orders;
+mod command;
+mod diff;
+mod failover;
+mod fleet;
+mod groups;
+mod halves;
+mod history;
+mod hosts;
+mod inherit;
+mod invariants;
+mod joined;
+mod lost_writes;
+mod members;
+mod nodes;
+mod other_addresses;
+mod outcome;
+mod planned;
+mod reads;
+mod record;
+mod redis_clusters;
+mod regions;
+mod relocate;
+mod replicated;
+mod restored;
+mod rollout;
+mod shared_settings;
+mod splits;
+mod standing;
+#[cfg(feature = "test-support")]
+pub mod testing;
+mod topology;
+mod users;
+mod zones;
+
+pub use apply::apply;
+use command::{CLOCKS_DIFFER_MS, HISTORIES_LEVEL};
+pub use command::{
+    Command, EVIDENCE_LEVEL, Entry, FORKS_LEVEL, LEVEL, MemberFacts, OTHER_ADDRESSES, Progress, ReplicaFault,
+    ResetGroup, SwitchProof,
+};
+pub use diff::differences;
+pub use fleet::{AppliedFile, AppliedGroup, BEGUN_SPLITS_LEVEL, FleetChange, NewGroup, OwnChange, PoolChange};
+pub use groups::OLD_COPIES_LEVEL;
+pub use halves::HalfData;
+pub use history::{
+    ChangeKind, Changed, ChangedValue, HISTORY_LEVEL, Happened, History, HistoryRecord, ObjectKind, SwitchKind,
+    Switched, TimedValue,
+};
+pub use inherit::Source;
+pub use invariants::check;
+pub use joined::{AppliedJoined, JOINED_LEVEL, JoinedChange};
+pub use members::{MembersChange, NewMembers};
+pub use outcome::{Applied, Outcome, Rejection, Touched};
+pub use planned::{NewDrain, PlannedWorkChange};
+pub use record::{Record, RecordError, read_whole};
+pub use redis_clusters::{AppliedRedisCluster, REDIS_CLUSTERS_LEVEL, RedisClusterChange, ShardWishes};
+pub use regions::Regions;
+pub use relocate::{NAMES_LEVEL, Relocation};
+pub use replicated::{Header, State};
+pub use restored::Forgotten;
+pub use rollout::{FirstGroup, NewRollout, Rollout, RolloutNews, RolloutStage};
+pub use shared_settings::{Announced, SharedSetting, SharedSettings};
+pub use splits::SplitChange;
+pub use zones::{ReadZones, Zones};

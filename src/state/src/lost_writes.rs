@@ -1,0 +1,44 @@
+//! What an instance had alone when it was made a replica.
+
+use std::sync::Arc;
+
+use cfgserver_model::{EventKind, GroupId, Loss, LostWrites};
+
+use crate::Rejection;
+use crate::apply::{Change, replica_of};
+
+pub(super) fn lose(change: &mut Change<'_>, id: GroupId, lost: &LostWrites) -> Result<(), Rejection> {
+    let group = change.state.group(id).ok_or(Rejection::NoSuchGroup)?;
+    let is_known = |known: &Arc<LostWrites>| {
+        known.run_id == lost.run_id
+            && (known.instance, &known.loss, known.switch) == (lost.instance, &lost.loss, lost.switch)
+    };
+    // What was saved stays within reach.
+    let has_file = |known: &Arc<LostWrites>| {
+        let is_same = known.switch == lost.switch && known.instance == lost.instance;
+        let has_count = known.kept.is_some() && matches!(lost.loss, Loss::Unknown { .. });
+        is_same && (has_count || known.saved.is_some() && lost.saved.is_none())
+    };
+    if group
+        .lost
+        .as_ref()
+        .is_some_and(|known| is_known(known) || has_file(known))
+    {
+        // The order to follow is repeated until it succeeds, and reads the same each time.
+        return Ok(());
+    }
+    let mut group = group.as_ref().clone();
+    group.lost = Some(Arc::new(LostWrites {
+        at: change.now(),
+        ..lost.clone()
+    }));
+    if lost.loss.is_possible() {
+        let kind = EventKind::LostWrites {
+            instance: replica_of(&group, lost.instance),
+            loss: lost.loss.clone(),
+        };
+        change.tell(id, kind);
+    }
+    change.put(group);
+    Ok(())
+}

@@ -1,0 +1,289 @@
+//! Instances that join and leave groups by plan.
+//!
+//! What does not live here: what speaks against an instance, and the next step (`cfgserver_leader::planned_work`). Only what must hold whatever
+//! happened since a step was planned is checked again here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::{
+    Address, EventKind, FormerMember, Group, GroupId, HostName, Joining, Member, Membership, Revision, RunId,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::{Change, replica_of};
+use crate::splits::SPLITS_LEVEL;
+use crate::{NAMES_LEVEL, Rejection, halves, hosts, splits};
+
+/// A group that has so many instances keeps so many.
+const COPIES_MIN: usize = 2;
+
+/// The instances that a group is to have, as the difference to those that it has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewMembers {
+    /// Version of the membership that this was planned on; 0 if there was none.
+    pub on: Revision,
+    /// All instances that are to join.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub joining: BTreeMap<Address, Joining>,
+    /// All members that are to leave.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leaving: BTreeSet<Address>,
+    /// Host names by which instances were given.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<Address, HostName>,
+}
+
+/// A change of the instances of a group by plan. `on` is the version of the membership that a step was planned on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MembersChange {
+    /// `CFG REPLICA ADD` and `REMOVE`: from now on the group is to have these instances.
+    Want(NewMembers),
+    /// An instance that joins runs as another process, which was checked like the first one.
+    Restarted {
+        /// Version planned on.
+        on: Revision,
+        address: Address,
+        run_id: RunId,
+    },
+    /// An instance is in sync: it becomes a member.
+    Joined {
+        /// Version planned on.
+        on: Revision,
+        address: Address,
+        /// What is known of it.
+        member: Box<Member>,
+    },
+    /// The others are in sync: a replica leaves.
+    Left {
+        /// Version planned on.
+        on: Revision,
+        address: Address,
+    },
+    /// No further step until an operator resumes the group.
+    Hold {
+        /// Version planned on.
+        on: Revision,
+        why: Arc<str>,
+        /// Instances that have begun to copy the group.
+        copying: BTreeSet<Address>,
+    },
+    /// `CFG CHANGES RESUME group`
+    Resume,
+    /// `CFG CHANGES CANCEL group`: the present members are the wanted ones.
+    Cancel,
+    /// `CFG REPLICA FORGET`: the instance that has left may be used for anything.
+    Forget { address: Address },
+    /// `SENTINEL FAILOVER ... ALLOW-OLD-DATA`: the former primary of a group that was split is promoted again.
+    TakeBack {
+        address: Address,
+        /// What is known of it.
+        member: Box<Member>,
+    },
+}
+
+impl MembersChange {
+    /// The level that every node needs to understand it.
+    pub(super) fn level(&self) -> u32 {
+        match self {
+            Self::TakeBack { .. } => halves::HALVES_LEVEL,
+            Self::Want(new) if !new.hosts.is_empty() => NAMES_LEVEL,
+            _ => 3,
+        }
+    }
+}
+
+pub(super) fn apply(change: &mut Change<'_>, id: GroupId, wanted: &MembersChange) -> Result<(), Rejection> {
+    let group = change.state.group(id).cloned().ok_or(Rejection::NoSuchGroup)?;
+    let mut membership = of(change, id);
+    let version = membership.version;
+    let planned_on = |on: &Revision| if *on == version { Ok(()) } else { Err(Rejection::Moved) };
+    match wanted {
+        MembersChange::Want(new) => return want(change, &group, new),
+        MembersChange::Restarted { on, address, run_id } => {
+            planned_on(on)?;
+            let known = membership.joining.get(address).ok_or(Rejection::Moved)?;
+            let joining = Joining {
+                run_id: run_id.clone(),
+                may_discard: false,
+                // Nodes of earlier versions forget it.
+                copies: known.copies && change.level() >= SPLITS_LEVEL,
+            };
+            membership.joining.insert(*address, joining);
+        }
+        MembersChange::Joined { on, address, member } => {
+            planned_on(on)?;
+            let joining = membership.joining.remove(address).ok_or(Rejection::Moved)?;
+            if is_failing_over(&group) || member.run_id.as_ref() != Some(&joining.run_id) {
+                return Err(Rejection::Moved);
+            }
+            let mut group = group.as_ref().clone();
+            group.members.insert(*address, member.as_ref().clone());
+            if let Some(host) = membership.hosts.get(address) {
+                hosts::name_member(&mut group, *address, host);
+            }
+            change.tell(id, EventKind::Replica(replica_of(&group, *address)));
+            change.put(group);
+        }
+        MembersChange::Left { on, address } => {
+            planned_on(on)?;
+            let left = leave(change, &group, &membership, *address)?;
+            membership.leaving.remove(address);
+            let host = group.hosts.get(address).filter(|_| change.level() >= NAMES_LEVEL);
+            membership.hosts.extend(host.map(|host| (*address, host.clone())));
+            // Its former primary may go on listing it at another address.
+            let others = group.other_addresses.iter().filter(|(_, its)| *its == address);
+            let all = others.map(|(other, _)| *other).chain([*address]);
+            membership.left.extend(all.map(|address| (address, left.clone())));
+        }
+        MembersChange::Hold { on, why, copying } => {
+            planned_on(on)?;
+            membership.held = Some(why.clone());
+            let joining = membership.joining.iter_mut();
+            joining
+                .filter(|(address, _)| copying.contains(address))
+                .for_each(|(_, joining)| joining.copies = true);
+        }
+        MembersChange::TakeBack { address, member } => return halves::take_back(change, &group, *address, member),
+        MembersChange::Resume => {
+            // Who has a copy tried again accepts no loss by that.
+            let was_held = membership.held.take().is_some();
+            // While the former primary waits with that data, giving it up has a command of its own.
+            if !was_held && change.state.former_primary(&group).is_none() {
+                halves::accept(change, &group);
+            }
+        }
+        MembersChange::Cancel => {
+            if group
+                .failover
+                .as_ref()
+                .is_some_and(|open| open.twin.is_some() && open.is_undecided())
+            {
+                return Err(Rejection::InProgress);
+            }
+            let parted = splits::cancel(change, &group);
+            membership.leaving = parted
+                .into_iter()
+                .filter(|address| group.members.contains_key(address))
+                .collect();
+            membership.held = None;
+            let dropped = std::mem::take(&mut membership.joining);
+            drop_joining(change, &mut membership, dropped);
+        }
+        MembersChange::Forget { address } => _ = membership.left.remove(address),
+    }
+    if membership != of(change, id) {
+        change.put_membership(id, membership);
+    }
+    Ok(())
+}
+
+/// A failover goes first.
+fn is_failing_over(group: &Group) -> bool {
+    group.failover.is_some() && !defects::is_on(Mutation::JoinsInAFailover)
+}
+
+fn of(change: &Change<'_>, id: GroupId) -> Membership {
+    let known = change.state.membership(id);
+    known.map(|known| known.as_ref().clone()).unwrap_or_default()
+}
+
+pub(super) fn want(change: &mut Change<'_>, group: &Group, new: &NewMembers) -> Result<(), Rejection> {
+    let id = group.id;
+    let mut membership = of(change, id);
+    let kept = group.members.keys().filter(|address| !new.leaving.contains(address));
+    let copies = kept.count() + new.joining.len();
+    let is_known = |address: &Address| group.members.contains_key(address);
+    let is_possible = new.leaving.iter().all(is_known) && copies >= group.members.len().min(COPIES_MIN);
+    if membership.version != new.on || !is_possible {
+        return Err(Rejection::Moved);
+    }
+    let gives_up = |(address, joining): (&Address, &Joining)| {
+        joining.may_discard && change.state.former_primary(group) == Some(*address)
+    };
+    if new.joining.iter().any(gives_up) {
+        halves::accept(change, group);
+    }
+    for address in new.joining.keys() {
+        if let Some(other) = change.state.group_at(*address) {
+            return Err(match other.id == id {
+                true => Rejection::Moved,
+                false => Rejection::AddressTaken(other.name.clone()),
+            });
+        }
+        let other = change.state.outsider(*address).filter(|other| *other != id);
+        if let Some(other) = other {
+            let mut former = of(change, other);
+            if former.left.remove(address).is_none() {
+                let name = change.state.group(other).map(|group| group.name.clone());
+                return Err(name.map_or(Rejection::Moved, Rejection::AddressTaken));
+            }
+            change.put_membership(other, former);
+        }
+        if membership.left.remove(address).is_some() {
+            membership.hosts.remove(address);
+        }
+    }
+    let mut dropped = std::mem::replace(&mut membership.joining, new.joining.clone());
+    dropped.retain(|address, _| !new.joining.contains_key(address));
+    drop_joining(change, &mut membership, dropped);
+    membership.leaving.clone_from(&new.leaving);
+    membership.held = None;
+    membership.since = change.now();
+    change.put_membership(id, membership);
+    hosts::name_given(change, id, &new.hosts);
+    Ok(())
+}
+
+/// Instances that are not to join any more. One that copies the group already must not be discovered as a replica.
+fn drop_joining(change: &Change<'_>, membership: &mut Membership, dropped: BTreeMap<Address, Joining>) {
+    for (address, joining) in dropped {
+        let former = FormerMember {
+            run_id: Some(joining.run_id),
+            lineage: None,
+            was_member: false,
+            at: change.now(),
+        };
+        membership.left.insert(address, former);
+    }
+}
+
+/// Takes a replica out of its group, if the rest has a copy in sync besides the primary.
+fn leave(
+    change: &mut Change<'_>,
+    group: &Group,
+    membership: &Membership,
+    address: Address,
+) -> Result<FormerMember, Rejection> {
+    let mut group = group.clone();
+    let is_planned = membership.leaving.contains(&address) && membership.held.is_none();
+    let is_ready = membership.joining.is_empty() && !membership.leaving.contains(&group.primary);
+    if !is_planned || !is_ready || address == group.primary || is_failing_over(&group) {
+        return Err(Rejection::Moved);
+    }
+    let member = group.members.remove(&address).ok_or(Rejection::Moved)?;
+    let stays = |address: &Address| !membership.leaving.contains(address);
+    let is_copy = |(address, member): (&Address, &Member)| {
+        let is_there = stays(address) && !change.state.has_drained(&group, *address);
+        is_there && member.has_copy() && member.quarantine.is_none()
+    };
+    let has_copy = group.replicas().any(is_copy);
+    // A group that is to have a single instance has it as its primary.
+    let is_single = group.members.keys().filter(|address| stays(address)).count() == 1;
+    if !has_copy && !is_single {
+        return Err(Rejection::Moved);
+    }
+    group.hosts.remove(&address);
+    if let Some(abort) = &mut group.abort {
+        abort.replicas.remove(&address);
+    }
+    change.put(group);
+    Ok(FormerMember {
+        run_id: member.run_id,
+        lineage: member.lineage,
+        was_member: true,
+        at: change.now(),
+    })
+}

@@ -1,0 +1,114 @@
+//! The nodes of the cluster: their founding, their level, and what they announce.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cfgserver_model::{ClusterId, EventKind, Group, InstanceRef, Node, NodeId};
+
+use crate::apply::{Change, primary_of};
+use crate::{Rejection, SharedSetting};
+
+pub(super) fn set(change: &mut Change<'_>, nodes: &BTreeMap<NodeId, Node>) {
+    if change.state.nodes() == nodes {
+        return;
+    }
+    let places = told(change);
+    let before = std::mem::replace(&mut change.state.header_mut().nodes, nodes.clone());
+    let gone = before.keys().filter(|id| !nodes.contains_key(id));
+    let header = change.state.header_mut();
+    header.removed.extend(gone);
+    header.shared.announced.retain(|id, _| nodes.contains_key(id));
+    change.mark();
+    let new = nodes.iter().filter(|(id, _)| !before.contains_key(id));
+    let groups: Vec<_> = change.state.groups().cloned().collect();
+    for (_, node) in new {
+        for group in &groups {
+            change.tell(group.id, EventKind::NodeAdded(node_of(group, node)));
+        }
+    }
+    tell_moved(change, &places);
+}
+
+fn node_of(group: &Group, node: &Node) -> InstanceRef {
+    InstanceRef::Node {
+        group: group.name.clone(),
+        my_id: node.my_id.clone(),
+        host: node.host().into(),
+        port: node.port().into(),
+        primary: group.primary,
+    }
+}
+
+/// The announced address of each node.
+fn told(change: &Change<'_>) -> BTreeMap<NodeId, (String, String)> {
+    let header = change.state.header();
+    let places = header.nodes.iter();
+    places.map(|(id, node)| (*id, header.shared.told(*id, node))).collect()
+}
+
+/// Publishes the new address of each node whose announced address changed.
+fn tell_moved(change: &mut Change<'_>, before: &BTreeMap<NodeId, (String, String)>) {
+    let groups: Vec<_> = change.state.groups().cloned().collect();
+    for (id, (host, port)) in told(change) {
+        let was_elsewhere = before
+            .get(&id)
+            .is_some_and(|place| *place != (host.clone(), port.clone()));
+        let Some(node) = change.state.nodes().get(&id).filter(|_| was_elsewhere) else {
+            continue;
+        };
+        let my_id = node.my_id.clone();
+        for group in &groups {
+            let kind = EventKind::NodeMoved {
+                primary: primary_of(group),
+                my_id: my_id.clone(),
+                host: Arc::from(host.as_str()),
+                port: Arc::from(port.as_str()),
+            };
+            change.tell(group.id, kind);
+        }
+    }
+}
+
+/// All or nothing; only a node of the cluster announces anything.
+pub(super) fn share(change: &mut Change<'_>, settings: &[SharedSetting]) -> Result<(), Rejection> {
+    let mut shared = change.state.header().shared.clone();
+    for setting in settings {
+        match setting {
+            SharedSetting::AnnounceHost { node, .. } | SharedSetting::AnnouncePort { node, .. }
+                if !change.state.nodes().contains_key(node) =>
+            {
+                return Err(Rejection::Invalid);
+            }
+            _ => shared.put(setting),
+        }
+    }
+    if change.state.header().shared != shared {
+        let places = told(change);
+        change.state.header_mut().shared = shared;
+        change.mark();
+        tell_moved(change, &places);
+    }
+    Ok(())
+}
+
+/// No node shows the level, so that the revision stays.
+pub(super) fn raise(change: &mut Change<'_>, level: u32) {
+    let header = change.state.header_mut();
+    header.level = header.level.max(level);
+}
+
+pub(super) fn found(change: &mut Change<'_>, cluster: &ClusterId, level: u32) {
+    if change.state.header().cluster.is_none() {
+        let header = change.state.header_mut();
+        header.cluster = Some(cluster.clone());
+        // A client may have sent a command of a higher level before.
+        header.level = header.level.max(1);
+        header.founded = level;
+        change.mark();
+        // Their documents name the cluster.
+        let pools: Vec<_> = change.state.pools().cloned().collect();
+        for pool in pools {
+            change.replace_pool(pool.renewed(change.revision));
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Processes that answer at several addresses: each is one member.
+
+use std::collections::BTreeSet;
+
+use cfgserver_model::{Address, EventKind, Failover, Group, GroupId, Member, Stage};
+
+use crate::Rejection;
+use crate::apply::{Change, replica_of};
+use crate::failover::switch;
+
+/// Counts the process that answers at `address` and at `others` as the member at `address`. Addresses that this member had
+/// before and that are in neither are forgotten.
+pub(super) fn count_once(
+    mut group: Group,
+    change: &mut Change<'_>,
+    address: Address,
+    others: &BTreeSet<Address>,
+) -> Result<(), Rejection> {
+    let is_known = others.iter().chain([&address]).all(|known| group.has_address(*known));
+    if others.contains(&address) || !is_known {
+        return Err(Rejection::Moved);
+    }
+    if is_in_failover(&group, others) {
+        return Err(Rejection::InProgress);
+    }
+    let was_member = group.members.contains_key(&address);
+    let moves = others.contains(&group.primary);
+    let mut records: Vec<Member> = others.iter().filter_map(|other| group.members.remove(other)).collect();
+    records.extend(group.members.remove(&address));
+    // The record of a process that never answered at its address says nothing.
+    let best = records
+        .into_iter()
+        .max_by_key(|member| (member.run_id.is_some(), member.synced));
+    group.members.insert(address, best.ok_or(Rejection::Moved)?);
+    let other_addresses = &mut group.other_addresses;
+    other_addresses.retain(|other, its| *other != address && *its != address);
+    other_addresses.extend(others.iter().map(|other| (*other, address)));
+    let before = group.hosts.get(&group.primary).cloned();
+    for other in others {
+        let host = group.hosts.remove(other).filter(|_| other.port == address.port);
+        if let Some(host) = host {
+            group.hosts.entry(address).or_insert(host);
+        }
+        if let Some(abort) = &mut group.abort {
+            abort.replicas.remove(other);
+        }
+    }
+    keep_leaving(change, group.id, address, others);
+    if moves {
+        group.epoch += 1;
+        change.tell(group.id, EventKind::NewEpoch(group.epoch));
+        switch(change, &mut group, (address, before), false);
+    } else if !was_member {
+        change.tell(group.id, EventKind::Replica(replica_of(&group, address)));
+    }
+    change.put(group);
+    Ok(())
+}
+
+/// Whether an open failover knows one of these addresses as that of an instance of its own.
+fn is_in_failover(group: &Group, addresses: &BTreeSet<Address>) -> bool {
+    let Some(Failover {
+        candidate,
+        old_primary,
+        stage,
+        ..
+    }) = &group.failover
+    else {
+        return false;
+    };
+    let takes_part = [candidate, old_primary].iter().any(|known| addresses.contains(known));
+    match stage {
+        Stage::Promote | Stage::Undo { .. } => true,
+        Stage::Reconfigure { steps } => takes_part || steps.keys().any(|known| addresses.contains(known)),
+    }
+}
+
+/// A member that is to leave still is, at its new address.
+fn keep_leaving(change: &mut Change<'_>, id: GroupId, address: Address, others: &BTreeSet<Address>) {
+    let known = change.state.membership(id).cloned();
+    if let Some(known) = known.filter(|known| !known.leaving.is_disjoint(others)) {
+        let mut membership = known.as_ref().clone();
+        membership.leaving.retain(|leaving| !others.contains(leaving));
+        membership.leaving.insert(address);
+        change.put_membership(id, membership);
+    }
+}

@@ -1,0 +1,339 @@
+//! Planned work: whether it goes on, and hosts that are drained.
+//!
+//! What does not live here: what speaks against a drain, and its next step (`cfgserver_leader::planned_work`). Only what two requests at the same
+//! time could break is checked again here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cfgserver_model::defects::{self, Mutation};
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{
+    Address, Drain, DrainStage, Group, GroupId, GroupName, PlannedWork, PrimaryWish, Revision, TakenPrimary, Takeover,
+    Timestamp,
+};
+use serde::{Deserialize, Serialize};
+
+use super::redis_clusters::{self, REDIS_CLUSTERS_LEVEL, ShardWishes};
+use crate::apply::Change;
+use crate::fleet::REGIONS_LEVEL;
+use crate::{MembersChange, Regions, Rejection, SplitChange, members, splits};
+
+/// From this level on groups have wishes.
+const WISHES: u32 = 4;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlannedWorkChange {
+    /// `CFG CHANGES PAUSE` and `RESUME`
+    Switch(PlannedWork),
+    /// Hosts are drained from now on, all or none. Of a host that is drained already, what is said here counts from now on.
+    Drain(Box<NewDrain>),
+    /// No primary is left on the host: it may be rebooted.
+    HostReady {
+        host: IpAddr,
+        /// Version of the drain that this was planned on.
+        on: Revision,
+    },
+    /// The host is back, or an operator says so: it gets its primaries back.
+    EndDrain {
+        host: IpAddr,
+        /// Version of the drain that this was planned on; `None` for an operator.
+        on: Option<Revision>,
+    },
+    /// These primaries stay where they are now.
+    KeepPrimaries {
+        /// The host that does not get them back.
+        host: IpAddr,
+        /// The groups, and why.
+        groups: BTreeMap<GroupId, Arc<str>>,
+    },
+    /// Instances join or leave a group.
+    Members { group: GroupId, change: MembersChange },
+    /// Where primaries are to be; `None` for one that stays.
+    Wish {
+        groups: BTreeMap<GroupId, Option<PrimaryWish>>,
+    },
+    /// The same for groups and for shards of Redis Clusters.
+    WishWithShards {
+        groups: BTreeMap<GroupId, Option<PrimaryWish>>,
+        shards: ShardWishes,
+    },
+    /// A region is lost, and another one takes its groups over.
+    TakeOver {
+        lost: String,
+        /// Which one, and until when.
+        takeover: Takeover,
+    },
+    /// Servers of a pool get a group of their own.
+    Split {
+        pool: PoolName,
+        /// The name of the new group.
+        group: GroupName,
+        change: SplitChange,
+    },
+    /// Nothing is left to do for the host; or an operator wants nothing more to be done.
+    ForgetDrain {
+        host: IpAddr,
+        /// Version of the drain that this was planned on; `None` for an operator.
+        on: Option<Revision>,
+    },
+}
+
+impl PlannedWorkChange {
+    /// The level that every node needs to understand it.
+    pub(super) fn level(&self) -> u32 {
+        match self {
+            Self::Wish { .. } => WISHES,
+            Self::WishWithShards { .. } => REDIS_CLUSTERS_LEVEL,
+            Self::TakeOver { .. } => REGIONS_LEVEL,
+            Self::Split { .. } => splits::SPLITS_LEVEL,
+            Self::Members { change, .. } => change.level(),
+            Self::Switch(_)
+            | Self::Drain(_)
+            | Self::HostReady { .. }
+            | Self::EndDrain { .. }
+            | Self::KeepPrimaries { .. }
+            | Self::ForgetDrain { .. } => 3,
+        }
+    }
+
+    /// The wishes of a balance, in the form that most versions know.
+    pub fn wishes(groups: BTreeMap<GroupId, Option<PrimaryWish>>, shards: ShardWishes) -> Self {
+        match shards.is_empty() {
+            true => Self::Wish { groups },
+            false => Self::WishWithShards { groups, shards },
+        }
+    }
+
+    /// The group whose planned work an operator resumes.
+    pub fn resumed_group(&self) -> Option<GroupId> {
+        match self {
+            Self::Members {
+                group,
+                change: MembersChange::Resume,
+            } => Some(*group),
+            _ => None,
+        }
+    }
+}
+
+/// A drain that begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewDrain {
+    pub hosts: BTreeSet<IpAddr>,
+    /// When they are expected back.
+    pub until: Timestamp,
+    pub reason: Arc<str>,
+    /// See [`Drain::partly`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partly: bool,
+    /// See [`Drain::write_loss`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub write_loss: bool,
+    /// See [`Drain::ignored_proxies`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub ignored_proxies: BTreeSet<String>,
+    /// For each group with an instance on the hosts, the instances elsewhere that have its data. One of them must still be
+    /// there when this is applied: another drain may have begun since.
+    pub copies: BTreeMap<GroupId, BTreeSet<Address>>,
+}
+
+pub(super) fn apply(change: &mut Change<'_>, wanted: &PlannedWorkChange) -> Result<(), Rejection> {
+    match wanted {
+        PlannedWorkChange::Switch(planned_work) => {
+            if change.state.header().planned_work != *planned_work {
+                change.state.header_mut().planned_work = *planned_work;
+                change.mark();
+            }
+            if *planned_work == PlannedWork::On {
+                crate::standing::resume(change);
+            }
+        }
+        PlannedWorkChange::Drain(new) => begin(change, new)?,
+        PlannedWorkChange::HostReady { host, on } => {
+            let mut drain = drain(change, *host, Some(*on))?;
+            if drain.stage != DrainStage::Moving || change.state.has_primaries_on(*host) {
+                return Err(Rejection::Moved);
+            }
+            let groups = change.state.groups_on(*host);
+            let groups = groups.iter().filter_map(|id| change.state.group(*id));
+            let members = groups.flat_map(|group| {
+                let members = group.members.iter();
+                members.filter(|(address, _)| group.is_on(**address, |ip| ip == *host))
+            });
+            let members = members.map(|(address, member)| (*address, member.run_id.clone()));
+            let nodes = change
+                .state
+                .redis_clusters()
+                .flat_map(|cluster| cluster.nodes_on(*host));
+            let nodes = nodes.map(|(_, node)| (node.address, node.run_id.clone()));
+            drain.stage = DrainStage::Ready {
+                processes: members.chain(nodes).collect(),
+            };
+            change.put_drain(*host, drain);
+        }
+        PlannedWorkChange::EndDrain { host, on } => {
+            let mut drain = drain(change, *host, *on)?;
+            if !drain.is_in_force() {
+                return Ok(());
+            }
+            drain.stage = DrainStage::Returning;
+            // Those that never moved are there, unless they are about to move.
+            let state = &change.state;
+            let is_away = |id: &GroupId, taken: &TakenPrimary| {
+                let group = state.group(*id);
+                group.is_some_and(|group| group.primary != taken.address || group.failover.is_some())
+            };
+            drain.primaries.retain(|id, taken| is_away(id, taken));
+            change.put_drain(*host, drain);
+        }
+        PlannedWorkChange::KeepPrimaries { host, groups } => {
+            let mut drain = drain(change, *host, None)?;
+            if drain.is_in_force() {
+                // The host is drained anew: what was decided for its return is void.
+                return Err(Rejection::Moved);
+            }
+            drain.primaries.retain(|id, _| !groups.contains_key(id));
+            change.put_drain(*host, drain);
+        }
+        PlannedWorkChange::Wish { groups } => wish(change, groups)?,
+        PlannedWorkChange::WishWithShards { groups, shards } => {
+            if !groups.is_empty() {
+                wish(change, groups)?;
+            }
+            redis_clusters::wish(change, shards);
+        }
+        PlannedWorkChange::TakeOver { lost, takeover } => {
+            let now = change.now();
+            let takeovers = &mut change.state.header_mut().takeovers;
+            takeovers.retain(|_, known| known.until > now);
+            // A region that takes over is not lost itself.
+            takeovers.remove(&takeover.to);
+            takeovers.insert(lost.clone(), takeover.clone());
+            change.mark();
+        }
+        PlannedWorkChange::Split {
+            pool,
+            group,
+            change: wanted,
+        } => splits::apply(change, pool, group, wanted)?,
+        PlannedWorkChange::Members { group, change: wanted } => members::apply(change, *group, wanted)?,
+        PlannedWorkChange::ForgetDrain { host, on } => {
+            drain(change, *host, *on)?;
+            change.take_drain(*host);
+            redis_clusters::forget_drain(change, *host);
+        }
+    }
+    Ok(())
+}
+
+/// Takes over the wishes that are still possible, unless none is.
+fn wish(change: &mut Change<'_>, groups: &BTreeMap<GroupId, Option<PrimaryWish>>) -> Result<(), Rejection> {
+    let is_possible = |group: &Group, to: Address| group.primary != to && group.members.contains_key(&to);
+    let known = groups
+        .iter()
+        .filter_map(|(id, wish)| Some((change.state.group(*id)?, wish)));
+    let possible = known.filter(|(group, wish)| wish.as_ref().is_none_or(|wish| is_possible(group, wish.to)));
+    let changed: Vec<Group> = possible
+        .map(|(group, wish)| Group {
+            wish: wish.clone().map(Arc::new),
+            ..Group::clone(group)
+        })
+        .collect();
+    if changed.is_empty() {
+        return Err(Rejection::Moved);
+    }
+    let regions = Regions::of(change.state).filter(|_| !change.state.header().takeovers.is_empty());
+    if let Some(regions) = regions {
+        // A region that gets primaries by plan is not lost any more.
+        let wanted = changed.iter().filter_map(|group| group.wish.as_ref());
+        let wanted: BTreeSet<String> = wanted.map(|wish| regions.of_ip(wish.to.ip).to_owned()).collect();
+        let takeovers = &mut change.state.header_mut().takeovers;
+        takeovers.retain(|lost, _| !wanted.contains(lost));
+    }
+    changed.into_iter().for_each(|group| change.put(group));
+    Ok(())
+}
+
+fn drain(change: &Change<'_>, host: IpAddr, on: Option<Revision>) -> Result<Drain, Rejection> {
+    let drain = change.state.drain(host).ok_or(Rejection::Moved)?;
+    if on.is_some_and(|on| on != drain.version) {
+        return Err(Rejection::Moved);
+    }
+    Ok(drain.as_ref().clone())
+}
+
+fn begin(change: &mut Change<'_>, new: &NewDrain) -> Result<(), Rejection> {
+    let is_away = |host: IpAddr| new.hosts.contains(&host) || change.state.is_drained(host);
+    if new.hosts.is_empty() || !change.state.keeps_majority(is_away) {
+        return Err(Rejection::Moved);
+    }
+    if !new.partly && !redis_clusters::keeps_copies(change, |host| new.hosts.contains(&host), is_away) {
+        return Err(Rejection::Moved);
+    }
+    for id in new.hosts.iter().flat_map(|host| change.state.groups_on(*host)) {
+        let copies = new.copies.get(&id).ok_or(Rejection::Moved)?;
+        let group = change.state.group(id).ok_or(Rejection::Moved)?;
+        let is_left = |copy: &Address| {
+            let member = group.members.get(copy).filter(|member| member.quarantine.is_none());
+            member.is_some_and(|member| member.has_copy() || *copy == group.primary) && !group.is_on(*copy, is_away)
+        };
+        let is_safe = copies.iter().any(is_left) || defects::is_on(Mutation::LastCopyDrained);
+        if !is_safe && !new.partly {
+            return Err(Rejection::Moved);
+        }
+    }
+    for host in new.hosts.iter().copied() {
+        let known = change.state.drain(host).filter(|drain| drain.is_in_force()).cloned();
+        // One that was on its way back begins anew, with what it has not got back yet.
+        let before = change.state.drain(host).map(|drain| drain.primaries.clone());
+        let mut primaries = before.unwrap_or_default();
+        if known.is_none() {
+            for group in change.state.primaries_on(host) {
+                let (address, at) = (group.primary, change.revision);
+                primaries.entry(group.id).or_insert(TakenPrimary { address, at });
+            }
+        }
+        let mut ignored_proxies = new.ignored_proxies.clone();
+        ignored_proxies.extend(known.iter().flat_map(|drain| drain.ignored_proxies.clone()));
+        let drain = Drain {
+            version: change.revision,
+            since: known.map_or(change.now(), |drain| drain.since),
+            until: new.until,
+            reason: new.reason.clone(),
+            stage: DrainStage::Moving,
+            partly: new.partly,
+            write_loss: new.write_loss,
+            ignored_proxies,
+            primaries,
+        };
+        change.put_drain(host, drain);
+    }
+    Ok(())
+}
+
+/// The primary of a group has moved: which drained hosts are to get it back.
+pub(super) fn primary_moved(change: &mut Change<'_>, id: GroupId, from: Address, to: Address, automatic: bool) {
+    let taken = |(host, drain): (&IpAddr, &Arc<Drain>)| Some((*host, drain.is_in_force(), *drain.primaries.get(&id)?));
+    let taken: Vec<(IpAddr, bool, TakenPrimary)> = change.state.drains().filter_map(taken).collect();
+    let returned = taken
+        .iter()
+        .find(|(_, in_force, taken)| !in_force && taken.address == to);
+    let returned_at = returned.map(|(.., taken)| taken.at);
+    // A drain that was ended while this primary moved away.
+    let ended = taken.iter().any(|(_, _, taken)| taken.address == from);
+    // What operators decide meanwhile stays.
+    let decided = !automatic && returned_at.is_none() && !ended && !change.state.is_drained(from.ip);
+    for (host, _, taken) in taken {
+        if !decided && returned_at.is_none_or(|at| taken.at < at) {
+            continue;
+        }
+        if let Some(drain) = change.state.drain(host) {
+            let mut drain = drain.as_ref().clone();
+            drain.primaries.remove(&id);
+            change.put_drain(host, drain);
+        }
+    }
+}

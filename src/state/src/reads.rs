@@ -1,0 +1,69 @@
+//! Which replicas may serve reads of pools.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::pools::{Pool, PoolName};
+use cfgserver_model::{Address, GroupName, ReadOverride};
+
+use crate::apply::Change;
+use crate::{AppliedFile, Rejection};
+
+/// Takes over what the leader has found. Pools and replicas that went meanwhile are left out.
+pub(super) fn set(change: &mut Change<'_>, pools: &BTreeMap<PoolName, BTreeMap<GroupName, BTreeSet<Address>>>) {
+    for (name, groups) in pools {
+        let known = change.state.pool(name.as_str());
+        let Some(known) = known.filter(|pool| pool.config.reads.read_replicas).cloned() else {
+            continue;
+        };
+        let mut pool = Pool::clone(&known);
+        for (name, replicas) in groups {
+            let group = change.state.group_named(name.as_str());
+            let Some(group) = group.filter(|_| change.state.pools_of(name).contains(&pool.name)) else {
+                continue;
+            };
+            let is_replica = |address: &&Address| **address != group.primary && group.members.contains_key(address);
+            let replicas = replicas.iter().filter(is_replica).copied().collect();
+            pool.readable.put(name, replicas, change.revision);
+        }
+        if pool.readable != known.readable {
+            change.replace_pool(pool);
+        }
+    }
+}
+
+/// Gives the documents of pools a new version if the regions that they name are no longer those of the file `before`.
+pub(super) fn locate(change: &mut Change<'_>, before: Option<&AppliedFile>) {
+    let places = |file: &AppliedFile| (!file.regions.is_empty()).then(|| (file.zones.clone(), file.regions.clone()));
+    let after = change.state.header().fleet.as_deref();
+    if before.and_then(places) == after.and_then(places) {
+        return;
+    }
+    let pools: Vec<_> = change
+        .state
+        .pools()
+        .filter(|pool| pool.readable.version > 0)
+        .cloned()
+        .collect();
+    for pool in pools {
+        let mut pool = Pool::clone(&pool);
+        pool.readable.version = change.revision;
+        change.replace_pool(pool);
+    }
+}
+
+/// What an operator decides about one replica.
+pub(super) fn override_reads(
+    change: &mut Change<'_>,
+    name: &GroupName,
+    address: Address,
+    reads: &Option<ReadOverride>,
+) -> Result<(), Rejection> {
+    let group = change.state.group_named(name.as_str()).ok_or(Rejection::NoSuchGroup)?;
+    let mut group = group.as_ref().clone();
+    let member = group.members.get_mut(&address).ok_or(Rejection::Invalid)?;
+    if member.reads != *reads {
+        member.reads.clone_from(reads);
+        change.put(group);
+    }
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! The records of the state as they are stored: their keys, and their values as MessagePack.
+
+use std::net::IpAddr;
+
+use cfgserver_model::access::UserName;
+use cfgserver_model::pools::PoolName;
+use cfgserver_model::{GroupId, RedisClusterName, Revision};
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+/// Values within values: what is replicated has a handful of levels.
+const DEPTH_MAX: usize = 64;
+
+/// One record of the state as it is stored: a key and its value; `None` deletes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    pub key: Vec<u8>,
+    /// MessagePack with field names.
+    pub value: Option<Vec<u8>>,
+}
+
+/// Which record of the state: its key on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RecordKey {
+    /// `h`
+    Header,
+    /// `g` and eight big-endian bytes.
+    Group(GroupId),
+    /// `u` and the name.
+    User(UserName),
+    /// `p` and the name.
+    Pool(PoolName),
+    /// `a` and eight big-endian bytes.
+    Applied(GroupId),
+    /// `d` and the bytes of the IP address.
+    Drain(IpAddr),
+    /// `m` and eight big-endian bytes.
+    Membership(GroupId),
+    /// `c` and the name.
+    RedisCluster(RedisClusterName),
+    /// `y` and eight big-endian bytes.
+    History(Revision),
+    /// `r`
+    Rollout,
+}
+
+impl RecordKey {
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Header => b"h".to_vec(),
+            Self::Group(id) => [b"g".as_slice(), &id.0.to_be_bytes()].concat(),
+            Self::User(name) => [b"u", name.as_str().as_bytes()].concat(),
+            Self::Pool(name) => [b"p", name.as_str().as_bytes()].concat(),
+            Self::Applied(id) => [b"a".as_slice(), &id.0.to_be_bytes()].concat(),
+            Self::Membership(id) => [b"m".as_slice(), &id.0.to_be_bytes()].concat(),
+            Self::Drain(IpAddr::V4(host)) => [b"d".as_slice(), &host.octets()].concat(),
+            Self::Drain(IpAddr::V6(host)) => [b"d".as_slice(), &host.octets()].concat(),
+            Self::History(revision) => [b"y".as_slice(), &revision.to_be_bytes()].concat(),
+            Self::RedisCluster(name) => [b"c", name.as_str().as_bytes()].concat(),
+            Self::Rollout => b"r".to_vec(),
+        }
+    }
+
+    pub(super) fn parse(key: &[u8]) -> Option<Self> {
+        let number = |bytes: &[u8]| Some(u64::from_be_bytes(bytes.try_into().ok()?));
+        let group = |id: &[u8]| number(id).map(GroupId);
+        match key {
+            b"h" => Some(Self::Header),
+            b"r" => Some(Self::Rollout),
+            [b'g', id @ ..] => group(id).map(Self::Group),
+            [b'p', name @ ..] => PoolName::new(name).ok().map(Self::Pool),
+            [b'c', name @ ..] => RedisClusterName::new(name).ok().map(Self::RedisCluster),
+            [b'a', id @ ..] => group(id).map(Self::Applied),
+            [b'm', id @ ..] => group(id).map(Self::Membership),
+            [b'd', host @ ..] => address(host).map(Self::Drain),
+            [b'y', revision @ ..] => number(revision).map(Self::History),
+            [b'u', name @ ..] => UserName::new(name).ok().map(Self::User),
+            _ => None,
+        }
+    }
+}
+
+/// An IP address from its four or sixteen bytes.
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Why records are not a state.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    /// A key of an unknown shape.
+    #[error("unknown state record key {0:?}")]
+    Key(Vec<u8>),
+    /// Records that do not go together.
+    #[error("state records contradict each other: {0}")]
+    Contradiction(String),
+    /// A value that does not decode.
+    #[error("state record {key:?} does not decode: {reason}")]
+    Value {
+        key: Vec<u8>,
+        /// The decoder's error.
+        reason: String,
+    },
+}
+
+#[expect(clippy::expect_used, reason = "plain data written to memory has no way to fail")]
+pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    rmp_serde::to_vec_named(value).expect("a record is plain data, which always encodes")
+}
+
+pub(super) fn decode<T: for<'de> Deserialize<'de>>(key: &[u8], value: &[u8]) -> Result<T, RecordError> {
+    read_whole(value).map_err(|reason| RecordError::Value {
+        key: key.to_vec(),
+        reason,
+    })
+}
+
+/// A value from MessagePack that holds nothing else; the error is for people.
+pub fn read_whole<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, String> {
+    let mut reader = rmp_serde::Deserializer::from_read_ref(bytes);
+    reader.set_max_depth(DEPTH_MAX);
+    let value = T::deserialize(&mut reader).map_err(|error| error.to_string())?;
+    match IgnoredAny::deserialize(&mut reader) {
+        Err(rmp_serde::decode::Error::InvalidMarkerRead(_)) => Ok(value),
+        _ => Err("it goes on behind its end".to_owned()),
+    }
+}

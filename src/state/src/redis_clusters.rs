@@ -1,0 +1,197 @@
+//! Changes of the record of a Redis Cluster.
+//!
+//! What does not live here: which change comes next (`cfgserver_redis_cluster`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use cfgserver_model::{
+    Address, ClusterWork, KnownNodes, RedisCluster, RedisClusterConfig, RedisClusterName, Revision, ShardNumber,
+    ShardWish, SlotGoal, SlotWork,
+};
+use serde::{Deserialize, Serialize};
+
+use super::apply::Change;
+use super::outcome::Rejection;
+
+/// From this level on all nodes keep Redis Clusters.
+pub const REDIS_CLUSTERS_LEVEL: u32 = 5;
+
+/// Where the primaries of shards are to be; `None` for one that stays.
+pub type ShardWishes = BTreeMap<RedisClusterName, BTreeMap<ShardNumber, Option<ShardWish>>>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RedisClusterChange {
+    /// Nodes have come, gone or moved, or have other roles.
+    Nodes {
+        /// Version planned on.
+        on: Revision,
+        nodes: KnownNodes,
+    },
+    /// Work begins, goes on or ends.
+    Work {
+        /// Version planned on.
+        on: Revision,
+        work: Box<ClusterWork>,
+    },
+    /// `CFG CHANGES RESUME`: the next move need not wait, and work on slots that has ended early begins again.
+    Resume,
+    /// `CFG CHANGES CANCEL`: work ends, and that which has ended early is not shown any more.
+    Cancel,
+}
+
+/// What an `apply` makes of a Redis Cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedRedisCluster {
+    /// The revision of the last `apply` that changed it; 0 if there is none of this name.
+    pub on: Revision,
+    /// `None` removes it. Its nodes go on.
+    pub config: Option<RedisClusterConfig>,
+    /// The nodes that its seeds lead to, if it is new.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<KnownNodes>,
+    /// The work that gives it the shape of the file, with spares beside those of the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub begins: Option<(SlotGoal, BTreeSet<Address>)>,
+}
+
+pub(super) fn apply(
+    change: &mut Change<'_>,
+    name: &RedisClusterName,
+    wanted: &RedisClusterChange,
+) -> Result<(), Rejection> {
+    let known = change.state.redis_cluster(name.as_str()).ok_or(Rejection::Moved)?;
+    let mut cluster = RedisCluster::clone(known);
+    match wanted {
+        RedisClusterChange::Nodes { on, .. } | RedisClusterChange::Work { on, .. } if *on != cluster.version => {
+            return Err(Rejection::Moved);
+        }
+        RedisClusterChange::Nodes { nodes, .. } => cluster.nodes.clone_from(nodes),
+        RedisClusterChange::Work { work, .. } => {
+            // A drain that began since the step was planned has counted on the primaries where they were.
+            let begun = work.moving.as_ref().filter(|_| cluster.work.moving.is_none());
+            let begun = begun.filter(|_| work.recovery.is_none());
+            let to = begun.and_then(|moving| cluster.nodes.get(&moving.to));
+            if to.is_some_and(|node| change.state.is_drained(node.address.ip)) {
+                return Err(Rejection::Moved);
+            }
+            cluster.work.clone_from(work);
+        }
+        RedisClusterChange::Resume => {
+            cluster.work.given_up = None;
+            if let Some(halted) = cluster.work.halted.take_if(|halted| halted.goal != SlotGoal::Close) {
+                cluster.work.begin(SlotWork::new(halted.goal, change.now()));
+            }
+        }
+        RedisClusterChange::Cancel => {
+            cluster.work.halted = None;
+            cluster.work.cancel();
+        }
+    }
+    if cluster != **known {
+        change.put_redis_cluster(cluster);
+    }
+    Ok(())
+}
+
+pub(super) fn configure(
+    change: &mut Change<'_>,
+    name: &RedisClusterName,
+    wanted: &AppliedRedisCluster,
+) -> Result<(), Rejection> {
+    let known = change.state.redis_cluster(name.as_str()).cloned();
+    if known.as_ref().map_or(0, |cluster| cluster.changed) != wanted.on {
+        return Err(Rejection::Moved);
+    }
+    // Work on slots that began since the plan was made would leave them open.
+    let is_busy = known.as_ref().is_some_and(|cluster| cluster.work.slots.is_some());
+    if is_busy && (wanted.begins.is_some() || wanted.config.is_none()) {
+        return Err(Rejection::Moved);
+    }
+    let Some(config) = wanted.config.clone() else {
+        change.take_redis_cluster(name);
+        return Ok(());
+    };
+    if change.state.group_named(name.as_str()).is_some() || change.state.pool(name.as_str()).is_some() {
+        return Err(Rejection::DuplicateName);
+    }
+    let is_reshaped = known.as_ref().is_some_and(|known| known.config.shape != config.shape);
+    let (nodes, mut work) = match (&wanted.nodes, known) {
+        (Some(nodes), _) => (nodes.clone(), ClusterWork::default()),
+        (None, Some(known)) => (known.nodes.clone(), known.work.clone()),
+        (None, None) => return Err(Rejection::Invalid),
+    };
+    work.halted.take_if(|_| is_reshaped);
+    if let Some((goal, spares)) = &wanted.begins {
+        work.begin(SlotWork::new(*goal, change.now()));
+        work.freed.extend(spares);
+    }
+    change.put_redis_cluster(RedisCluster {
+        name: name.clone(),
+        version: change.revision,
+        changed: change.revision,
+        config,
+        nodes,
+        work,
+    });
+    Ok(())
+}
+
+/// Takes the wishes of a balance over.
+pub(super) fn wish(change: &mut Change<'_>, wishes: &ShardWishes) {
+    for (name, shards) in wishes {
+        let Some(known) = change.state.redis_cluster(name.as_str()) else {
+            continue;
+        };
+        let mut cluster = RedisCluster::clone(known);
+        for (shard, wish) in shards {
+            match wish {
+                Some(wish) => cluster.work.wishes.insert(*shard, wish.clone()),
+                None => cluster.work.wishes.remove(shard),
+            };
+        }
+        change.put_redis_cluster(cluster);
+    }
+}
+
+/// The primaries that a drain took from a host stay where they are.
+pub(super) fn forget_drain(change: &mut Change<'_>, host: IpAddr) {
+    let clusters: Vec<_> = change.state.redis_clusters_on(host).cloned().collect();
+    for known in clusters.iter().filter(|known| known.taken_from(host).next().is_some()) {
+        let mut cluster = RedisCluster::clone(known);
+        known
+            .taken_from(host)
+            .for_each(|shard| _ = cluster.work.taken.remove(&shard));
+        change.put_redis_cluster(cluster);
+    }
+}
+
+/// Whether each shard with a node on one of `hosts` has one on a host that is not away.
+pub(super) fn keeps_copies(
+    change: &Change<'_>,
+    hosts: impl Fn(IpAddr) -> bool,
+    is_away: impl Fn(IpAddr) -> bool,
+) -> bool {
+    change.state.redis_clusters().all(|cluster| {
+        let nodes = || cluster.nodes.values();
+        let mut shards = nodes()
+            .filter(|node| hosts(node.address.ip))
+            .filter_map(|node| node.shard);
+        shards.all(|shard| nodes().any(|node| node.shard == Some(shard) && !is_away(node.address.ip)))
+    })
+}
+
+impl Change<'_> {
+    /// Puts a Redis Cluster back under a new version.
+    fn put_redis_cluster(&mut self, mut cluster: RedisCluster) {
+        cluster.version = self.revision;
+        self.mark_redis_cluster(&cluster.name);
+        self.state.put_redis_cluster(cluster);
+    }
+
+    fn take_redis_cluster(&mut self, name: &RedisClusterName) {
+        self.mark_redis_cluster(name);
+        self.state.take_redis_cluster(name);
+    }
+}

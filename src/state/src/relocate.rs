@@ -1,0 +1,212 @@
+//! Moves members between addresses, also in a cycle, across groups, and during a failover.
+//!
+//! A member keeps its record wherever it moves; the process at the new address is judged as after any restart. A member that loses its
+//! address without getting another is kept at a [placeholder](Address::placeholders), where it is down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cfgserver_model::{Address, EventKind, Failover, Group, GroupId, ReconfStep, Revision, Stage};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::{Change, replica_of};
+use crate::failover::switch;
+use crate::{Rejection, State};
+
+/// From this level on, addresses pass from one member to another.
+pub const NAMES_LEVEL: u32 = 6;
+
+/// The members of one group that leave their addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relocation {
+    pub group: GroupId,
+    /// Version planned on.
+    pub on: Revision,
+    /// The new address for each old one; `None` if the old one is only given up. A replica without a host name is then forgotten.
+    pub moves: BTreeMap<Address, Option<Address>>,
+}
+
+/// The address of each moved member after the entry; `None` for a member that is forgotten.
+struct Places(BTreeMap<Address, Option<Address>>);
+
+impl Places {
+    fn of(&self, address: Address) -> Option<Address> {
+        self.0.get(&address).copied().unwrap_or(Some(address))
+    }
+
+    fn rekey<T>(&self, map: &mut BTreeMap<Address, T>) {
+        let entries = std::mem::take(map).into_iter();
+        map.extend(entries.filter_map(|(address, value)| Some((self.of(address)?, value))));
+    }
+
+    fn of_all(&self, addresses: &BTreeSet<Address>) -> BTreeSet<Address> {
+        addresses.iter().filter_map(|address| self.of(*address)).collect()
+    }
+}
+
+pub(super) fn apply(change: &mut Change<'_>, relocations: &[Relocation]) -> Result<(), Rejection> {
+    let planned = relocations.iter().map(|one| change.planned(one.group, one.on));
+    let groups = planned.collect::<Result<Vec<Group>, Rejection>>()?;
+    let ids: BTreeSet<GroupId> = groups.iter().map(|group| group.id).collect();
+    if ids.len() != groups.len() {
+        return Err(Rejection::Invalid);
+    }
+    let moves = || relocations.iter().flat_map(|one| &one.moves);
+    let vacated: BTreeSet<Address> = moves().map(|(from, _)| *from).collect();
+    let mut claimed = BTreeSet::new();
+    for to in moves().filter_map(|(_, to)| *to) {
+        if to.is_placeholder() || !claimed.insert(to) {
+            return Err(Rejection::Invalid);
+        }
+        if let Some(holder) = change.state.group_at(to).filter(|_| !vacated.contains(&to)) {
+            return Err(Rejection::AddressTaken(holder.name.clone()));
+        }
+        forget_former_member(change, to)?;
+    }
+    for (group, relocation) in groups.into_iter().zip(relocations) {
+        let places = places(change, &group, &relocation.moves)?;
+        move_members(change, group, &places);
+    }
+    Ok(())
+}
+
+impl State {
+    /// The group that lists this address only as a quarantined replica, and so yields it to a MONITOR.
+    pub fn quarantined_at(&self, address: Address) -> Option<&Group> {
+        let group = self.group_at(address).filter(|_| self.header().level >= NAMES_LEVEL)?;
+        let is_quarantined = group.members.get(&address)?.quarantine.is_some();
+        (is_quarantined && address != group.primary).then_some(group)
+    }
+}
+
+/// Frees an address for the primary of a new group, if it is only that of a quarantined replica.
+pub(super) fn release_quarantined(change: &mut Change<'_>, address: Address) -> Result<(), Rejection> {
+    let Some(group) = change.state.quarantined_at(address).cloned() else {
+        return Ok(());
+    };
+    let places = places(change, &group, &BTreeMap::from([(address, None)]))?;
+    move_members(change, group, &places);
+    Ok(())
+}
+
+/// An instance that has left a group by plan yields its address. One that is joining does not.
+fn forget_former_member(change: &mut Change<'_>, address: Address) -> Result<(), Rejection> {
+    let Some(id) = change.state.outsider(address) else {
+        return Ok(());
+    };
+    let mut membership = change.state.membership(id).ok_or(Rejection::Moved)?.as_ref().clone();
+    membership.left.remove(&address).ok_or(Rejection::Moved)?;
+    change.put_membership(id, membership);
+    Ok(())
+}
+
+fn places(change: &Change<'_>, group: &Group, moves: &BTreeMap<Address, Option<Address>>) -> Result<Places, Rejection> {
+    let mut places = BTreeMap::new();
+    for (from, to) in moves {
+        let is_named = group.hosts.contains_key(from);
+        let is_possible = to.is_none_or(|to| is_named && to.port == from.port && to != *from);
+        if !group.has_address(*from) || !is_possible {
+            return Err(Rejection::Invalid);
+        }
+        let mut candidates = group.failover.iter().flat_map(Failover::candidates);
+        let stays_member = is_named || *from == group.primary || candidates.any(|(candidate, _)| candidate == *from);
+        let is_free = |place: &Address| {
+            let is_recorded = change.state.group_at(*place).is_some() || change.state.outsider(*place).is_some();
+            !is_recorded && !places.values().any(|taken| *taken == Some(*place))
+        };
+        let place = match to {
+            None if stays_member => Some(
+                Address::placeholders(from.port)
+                    .find(is_free)
+                    .ok_or(Rejection::Invalid)?,
+            ),
+            _ => *to,
+        };
+        places.insert(*from, place);
+    }
+    Ok(Places(places))
+}
+
+fn move_members(change: &mut Change<'_>, mut group: Group, places: &Places) {
+    let from_host = group.hosts.get(&group.primary).cloned();
+    places.rekey(&mut group.members);
+    places.rekey(&mut group.hosts);
+    places.rekey(&mut group.given_up);
+    group.bridges = places.of_all(&group.bridges);
+    let stays = |address: &Address| !places.0.contains_key(address);
+    group.other_addresses.retain(|other, its| stays(other) && stays(its));
+    if let Some(abort) = &mut group.abort {
+        abort.replicas.retain(|address, _| stays(address));
+    }
+    if let Some(failover) = &mut group.failover {
+        move_in_failover(failover, places);
+    }
+    if let Some(known) = change.state.membership(group.id) {
+        let mut membership = known.as_ref().clone();
+        membership.leaving = places.of_all(&known.leaving);
+        if membership != **known {
+            change.put_membership(group.id, membership);
+        }
+    }
+    move_in_applied(change, group.id, places);
+    match places.of(group.primary).filter(|to| *to != group.primary) {
+        // Clients get a switch like any other, so that their addresses stay one chain.
+        Some(to) => {
+            let unproven = group.unproven;
+            next_epoch(change, &mut group);
+            switch(change, &mut group, (to, from_host), false);
+            group.unproven = unproven;
+            if group.failover.as_ref().is_some_and(Failover::is_undecided) {
+                // Its own switch needs a later epoch than this one.
+                next_epoch(change, &mut group);
+            }
+        }
+        None => {
+            for to in places.0.values().flatten().filter(|to| !to.is_placeholder()) {
+                change.tell(group.id, EventKind::Replica(replica_of(&group, *to)));
+            }
+        }
+    }
+    change.put(group);
+}
+
+/// Instances that the fleet file gives by name are still those of the last `apply` at their new addresses.
+fn move_in_applied(change: &mut Change<'_>, id: GroupId, places: &Places) {
+    let Some(before) = change.state.applied(id).cloned() else {
+        return;
+    };
+    let mut applied = before.as_ref().clone();
+    for address in applied
+        .instances
+        .iter_mut()
+        .filter(|address| before.hosts.contains_key(*address))
+    {
+        *address = places.of(*address).unwrap_or(*address);
+    }
+    places.rekey(&mut applied.hosts);
+    if applied != *before {
+        change.put_applied(id, applied);
+    }
+}
+
+/// An open failover continues under the new epoch, as it would under a new leader (*the log is enough*).
+fn next_epoch(change: &mut Change<'_>, group: &mut Group) {
+    group.epoch += 1;
+    if let Some(failover) = &mut group.failover {
+        failover.epoch = group.epoch;
+    }
+    change.tell(group.id, EventKind::NewEpoch(group.epoch));
+}
+
+/// The run ids stay, so the stages treat another process at the new address as a restart.
+fn move_in_failover(failover: &mut Failover, places: &Places) {
+    let twin = failover.twin.iter_mut().map(|twin| &mut twin.address);
+    for address in twin.chain([&mut failover.candidate, &mut failover.old_primary]) {
+        *address = places.of(*address).unwrap_or(*address);
+    }
+    if let Stage::Reconfigure { steps } = &mut failover.stage {
+        places.rekey(steps);
+        for (_, step) in steps.iter_mut().filter(|(address, _)| address.is_placeholder()) {
+            *step = ReconfStep::GivenUp;
+        }
+    }
+}

@@ -1,0 +1,408 @@
+//! A state from a backup, as the first one of a restored cluster.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cfgserver_model::pools::Pool;
+use cfgserver_model::{Address, By, Group, Member, Membership, NodeId, OldCopy, PlannedWork, Revision, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::Change;
+use crate::{Changed, ChangedValue, Happened, HistoryRecord, LEVEL, ObjectKind, State};
+
+/// No cluster makes a change in every microsecond. So the time is ahead of all revisions that the former cluster made after the
+/// backup, and also of those of an earlier restore.
+const REVISIONS_PER_MS: u64 = 1_000;
+/// The latest time that becomes a revision: counters end later.
+const MS_MAX: u64 = 1 << 50;
+
+/// The revisions that a restored cluster does not know: the former cluster made them after the backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forgotten {
+    /// The revision of the backup.
+    pub after: Revision,
+    /// The first revision of the restored cluster.
+    pub until: Revision,
+}
+
+impl State {
+    /// Whether a pool is as a backup had it: no file was applied to it since.
+    pub fn is_from_backup(&self, pool: &Pool) -> bool {
+        let forgotten = self.header().forgotten;
+        forgotten.is_some_and(|forgotten| pool.changed == forgotten.until)
+    }
+
+    /// Whether a proxy that runs this version of a pool may have a later ring than the cluster: it was made after the backup.
+    pub fn has_forgotten(&self, pool: &Pool, version: Revision) -> bool {
+        let forgotten = self.header().forgotten.filter(|_| self.is_from_backup(pool));
+        forgotten.is_some_and(|forgotten| forgotten.after < version && version < forgotten.until)
+    }
+
+    /// The state of a backup as the first one of a cluster whose only node is `node`.
+    #[must_use]
+    pub fn restored(self, node: NodeId, taken: Timestamp, now: Timestamp, by: By) -> Self {
+        let mut state = self.founded_again(node, now);
+        let header = state.header_mut();
+        header.founded = LEVEL;
+        header.nodes.clear();
+        header.shared.announced.clear();
+        // The new data directory has another id: the former node of this number is refused all the same.
+        header.removed.remove(&node);
+        if header.planned_work != PlannedWork::Off {
+            header.planned_work = PlannedWork::Paused;
+        }
+        let (date, time) = taken.date_and_time();
+        let value = ChangedValue {
+            kind: ObjectKind::Cluster,
+            option: "restored-from-backup-of".into(),
+            before: None,
+            after: Some(format!("{date} {time} UTC").into()),
+            names: vec![ObjectKind::CLUSTER.into()],
+        };
+        let changed = Changed {
+            values: vec![value],
+            left_out: 0,
+        };
+        let (revision, what) = (state.revision(), Happened::Changed(changed));
+        state.history_mut().put(
+            revision,
+            HistoryRecord {
+                at: now,
+                date: None,
+                by,
+                what,
+            },
+        );
+        state
+    }
+
+    /// This state as that of a cluster whose only node is `node`. It may lack the last changes: those of a backup were made later, and
+    /// a node that is left may have been cut off from the others.
+    ///
+    /// Whatever followed the former cluster accepts it: the id of the cluster stays, and all versions are higher than before.
+    /// What was in progress is given up, because the fleet may have moved on.
+    #[must_use]
+    pub fn founded_again(mut self, node: NodeId, now: Timestamp) -> Self {
+        let known = self.revision();
+        let revision = known.max(now.0.min(MS_MAX) * REVISIONS_PER_MS) + 1;
+        self.forget_other_nodes(node);
+        self.begin_generation(now);
+        let after = match self.header().forgotten {
+            // Proxies may still run what the first restore had forgotten.
+            Some(forgotten) if self.pools().any(|pool| self.is_from_backup(pool)) => forgotten.after,
+            _ => known,
+        };
+        let header = self.header_mut();
+        header.forgotten = Some(Forgotten { after, until: revision });
+        header.revision = revision;
+        header.now = header.now.max(now);
+        for group in self.groups().cloned().collect::<Vec<_>>() {
+            let mut group = Arc::unwrap_or_clone(group);
+            forget_since_when(&mut group);
+            self.put(Group {
+                failover: None,
+                outage: None,
+                wish: None,
+                // The process that was seen last may have been replaced since.
+                unproven: group.primary_member().is_some_and(|member| member.run_id.is_some()),
+                version: revision,
+                ..group
+            });
+        }
+        if let Some(file) = self.header_mut().fleet.as_mut().filter(|file| !file.splits.is_empty()) {
+            // No operator has cancelled those that are given up.
+            Arc::make_mut(file).splits.clear();
+        }
+        self.forget_copies_for_splits();
+        self.take_former_primaries_back();
+        for pool in self.pools().map(|pool| pool.restored(revision)).collect::<Vec<_>>() {
+            self.replace_pool(pool);
+        }
+        self.give_up_planned_work(revision);
+        self
+    }
+
+    /// Takes the other nodes off the record. Their numbers are never used again, so that none comes back with its data.
+    fn forget_other_nodes(&mut self, than: NodeId) {
+        let header = self.header_mut();
+        header.removed.extend(header.nodes.keys().filter(|id| **id != than));
+        header.nodes.retain(|id, _| *id == than);
+        header.shared.announced.retain(|id, _| *id == than);
+    }
+
+    /// Instances that copied a group to part from it may have a group of their own by now. If not, its primary lists them again.
+    fn forget_copies_for_splits(&mut self) {
+        let pending = self.splits().filter(|(_, _, split)| split.is_pending());
+        let pending: Vec<_> = pending
+            .map(|(_, _, split)| (split.from.clone(), split.instances.clone()))
+            .collect();
+        for (from, instances) in pending {
+            if let Some(group) = self.group_named(from.as_str()) {
+                let mut group = Group::clone(group);
+                let primary = group.primary;
+                let stays = |address: &Address| *address == primary || !instances.contains(address);
+                group.members.retain(|address, _| stays(address));
+                group.hosts.retain(|address, _| stays(address));
+                self.put(group);
+            }
+        }
+    }
+
+    /// The former primary of a group that has parted waited outside until the proxies knew of it. It is a replica again by now, or
+    /// becomes one.
+    fn take_former_primaries_back(&mut self) {
+        let parted = self.splits().filter(|(_, _, split)| !split.is_pending());
+        let parted: BTreeSet<_> = parted.map(|(_, _, split)| split.from.clone()).collect();
+        for from in parted {
+            let Some(group) = self.group_named(from.as_str()).cloned() else {
+                continue;
+            };
+            let known = self.membership(group.id).map(|known| Membership::clone(known));
+            let (Some(mut membership), Some(former)) = (known, self.former_primary(&group)) else {
+                continue;
+            };
+            let (left, joining) = (membership.left.remove(&former), membership.joining.remove(&former));
+            let (run_id, lineage, since) = match (left, joining) {
+                (Some(left), _) => (left.run_id, left.lineage, left.at),
+                // It has begun to copy its half, or is about to.
+                (None, Some(joining)) => (Some(joining.run_id), None, membership.since),
+                (None, None) => continue,
+            };
+            let member = Member {
+                run_id,
+                lineage,
+                synced: true,
+                non_empty: true,
+                old: Some(OldCopy::Since(since)),
+                ..Member::default()
+            };
+            self.put_membership(group.id, membership);
+            let mut group = Group::clone(&group);
+            group.members.insert(former, member);
+            self.put(group);
+        }
+    }
+
+    /// Instances that were to join or to leave stay as they are. Those that have left stay on record.
+    fn give_up_planned_work(&mut self, revision: Revision) {
+        for host in self.drains().map(|(host, _)| *host).collect::<Vec<_>>() {
+            self.take_drain(host);
+        }
+        // An order to fill may have been carried out since.
+        for joined in Arc::make_mut(&mut self.header_mut().joins).pools.values_mut() {
+            joined.fill = None;
+        }
+        for known in self.redis_clusters().cloned().collect::<Vec<_>>() {
+            let mut cluster = Arc::unwrap_or_clone(known);
+            cluster.work.cancel();
+            cluster.work.taken.clear();
+            (cluster.work.moving, cluster.version) = (None, revision);
+            self.put_redis_cluster(cluster);
+        }
+        let memberships: Vec<_> = self.memberships().map(|(id, known)| (*id, known.clone())).collect();
+        for (id, known) in memberships {
+            self.take_membership(id);
+            // The next `apply` begins the move again. Else an instance that was to leave would count as attached by hand, and stay.
+            if let Some(mut applied) = self.applied(id).cloned().filter(|_| !known.leaving.is_empty()) {
+                let instances = &mut Arc::make_mut(&mut applied).instances;
+                instances.retain(|address| !known.joining.contains_key(address) && !known.leaving.contains(address));
+                instances.extend(&known.leaving);
+                self.put_applied(id, applied);
+            }
+            if !known.left.is_empty() {
+                let left = known.left.clone();
+                let kept = Membership {
+                    version: revision,
+                    left,
+                    ..Membership::default()
+                };
+                self.put_membership(id, kept);
+            }
+        }
+    }
+}
+
+/// A former primary may have followed the next one since, and another server may have its address by now. So a master there is not known
+/// by the time of the switch.
+fn forget_since_when(group: &mut Group) {
+    for address in Vec::from_iter(group.members.keys().copied()) {
+        let replaced_at = group.switches_from(address).next_back().map(|switch| switch.at);
+        let is_of_switch = |old: &OldCopy| match old {
+            OldCopy::Since(since) => replaced_at.is_some_and(|at| *since <= at),
+            OldCopy::Restarted => false,
+        };
+        if let Some(member) = group.members.get_mut(&address)
+            && member.old.as_ref().is_some_and(is_of_switch)
+        {
+            member.old = Some(OldCopy::Restarted);
+        }
+    }
+}
+
+/// The primary of a group from a backup was seen as such: lookups name it.
+pub(super) fn prove(mut group: Group, change: &mut Change<'_>) {
+    if !group.unproven {
+        return;
+    }
+    group.unproven = false;
+    // Whoever was refused their documents gets a new version.
+    for name in change.state.pools_of(&group.name).to_vec() {
+        if let Some(pool) = change.state.pool(name.as_str()).cloned() {
+            change.replace_pool(pool.renewed(change.revision));
+        }
+    }
+    change.put(group);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
+    use cfgserver_model::ring::Rules;
+    use cfgserver_model::testing::{ADDRESSES, group, member};
+    use cfgserver_model::{Address, OwnSettings, Switch};
+
+    use super::*;
+    use crate::{Command, Entry, FleetChange, NewGroup, Outcome, PoolChange, apply};
+
+    const NEW: Address = ADDRESSES[2];
+
+    fn done(state: &mut State, command: Command) -> bool {
+        let applied = apply(state, &Entry::new(command, Timestamp(9)));
+        !matches!(applied.outcome, Outcome::Rejected(_))
+    }
+
+    /// A group whose primary was seen, from a backup.
+    fn restored() -> State {
+        let (mut state, known) = (State::default(), group());
+        done(
+            &mut state,
+            Command::Monitor {
+                name: known.name,
+                primary: known.primary,
+                host: None,
+                quorum: 1,
+                settings: Vec::new(),
+            },
+        );
+        let group = state.group_named("g").unwrap().clone();
+        let learn = Command::Learn {
+            group: group.id,
+            on: group.version,
+            members: BTreeMap::from([(known.primary, member("a"))]),
+        };
+        assert!(done(&mut state, learn));
+        state.restored(1, Timestamp(5), Timestamp(9), None)
+    }
+
+    /// A server of others may have its address since.
+    #[test]
+    fn a_former_primary_is_not_known_by_the_time_of_the_switch_after_a_restore() {
+        let mut group = group();
+        group.switches.push(Switch {
+            revision: 1,
+            from: NEW,
+            from_host: None,
+            to: group.primary,
+            epoch: 1,
+            at: Timestamp(5),
+            automatic: true,
+            fork: None,
+            from_run_id: None,
+            to_run_id: None,
+        });
+        let mut mark = |at| {
+            let old = Some(OldCopy::Since(Timestamp(at)));
+            group.members.insert(NEW, Member { old, ..member("b") });
+            forget_since_when(&mut group);
+            group.members[&NEW].old
+        };
+        assert_eq!(mark(5), Some(OldCopy::Restarted));
+        assert_eq!(
+            mark(6),
+            Some(OldCopy::Since(Timestamp(6))),
+            "it had followed, and was cut off"
+        );
+    }
+
+    fn form() -> Command {
+        let new = NewGroup {
+            primary: NEW,
+            instances: vec![(NEW, None)],
+            quorum: 1,
+            own: OwnSettings::default(),
+        };
+        let change = FleetChange {
+            groups: BTreeMap::from([(group().name, new)]),
+            ..FleetChange::default()
+        };
+        Command::ApplyFleet {
+            change: Box::new(change),
+        }
+    }
+
+    #[test]
+    fn a_group_that_has_moved_since_its_backup_gets_the_instances_of_the_file() {
+        let mut state = restored();
+        let id = state.group_named("g").unwrap().id;
+        assert!(state.group(id).unwrap().unproven);
+        assert!(done(&mut state, form()));
+        let group = state.group(id).unwrap();
+        assert_eq!((group.primary, group.members.len(), group.unproven), (NEW, 1, false));
+    }
+
+    #[test]
+    fn a_group_whose_primary_was_seen_keeps_its_instances() {
+        let mut state = restored();
+        let group = state.group_named("g").unwrap().clone();
+        let (id, on) = (group.id, group.version);
+        assert!(done(&mut state, Command::Prove { group: id, on }));
+        assert!(!state.group(id).unwrap().unproven);
+        assert!(!done(&mut state, form()));
+        assert_eq!(state.group(id).unwrap().primary, group.primary);
+    }
+
+    fn put_pool(state: &mut State, weight: u32) {
+        let server = PoolServer {
+            name: ServerName::new("s").unwrap(),
+            weight,
+            group: group().name,
+        };
+        let change = PoolChange {
+            on: state.pool("p").map_or(0, |pool| pool.changed),
+            config: Some(PoolConfig::new(Rules::default(), vec![server]).into()),
+        };
+        let change = FleetChange {
+            pools: BTreeMap::from([(PoolName::new("p").unwrap(), change)]),
+            ..FleetChange::default()
+        };
+        let change = Box::new(change);
+        assert!(done(state, Command::ApplyFleet { change }));
+    }
+
+    #[test]
+    fn what_came_after_a_backup_is_forgotten_until_a_file_is_applied() {
+        let mut state = restored();
+        put_pool(&mut state, 1);
+        let known = state.revision();
+        let restore = |state: State, now| state.restored(1, Timestamp(5), Timestamp(now), None);
+        let forgets = |state: &State, version| state.has_forgotten(state.pool("p").unwrap(), version);
+        let mut state = restore(state, 1_000);
+        let first = state.revision();
+        let versions = [known, known + 1, first - 1, first];
+        assert_eq!(
+            versions.map(|version| forgets(&state, version)),
+            [false, true, true, false]
+        );
+        // From a backup that was made before any file was applied again.
+        state = restore(state, 2_000);
+        assert!(forgets(&state, known + 1) && forgets(&state, first + 1));
+        put_pool(&mut state, 2);
+        assert!(!forgets(&state, known + 1));
+        let applied = state.revision();
+        state = restore(state, 3_000);
+        assert!(!forgets(&state, applied) && forgets(&state, applied + 1));
+    }
+}

@@ -1,0 +1,179 @@
+//! The queue of scripts: which run, wait or are retried, by the rules of Redis Sentinel 7.0.
+
+use std::collections::VecDeque;
+
+use cfgserver_model::{Age, Instant};
+
+use crate::scripts::CommandLine;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobId(u64);
+
+/// The scripts of a node, in the order of their events.
+///
+/// When the queue is full, the oldest script that is not running is dropped: newer events matter more.
+#[derive(Debug, Default)]
+pub struct Queue {
+    jobs: VecDeque<Job>,
+    next: u64,
+}
+
+#[derive(Debug)]
+struct Job {
+    id: JobId,
+    command_line: CommandLine,
+    tries: u32,
+    state: JobState,
+    /// The script ran for too long and was killed.
+    overdue: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// Waits until this time.
+    Waiting(Instant),
+    /// Runs since this time, with this process id; `None` while the process is being started.
+    Running(Instant, Option<u32>),
+}
+
+/// How the process of a script ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    Code(i32),
+    Signal(i32),
+}
+
+/// What happens to a script whose process ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobResult {
+    Done,
+    /// The script is started again after this many milliseconds.
+    Retry(Age),
+    /// The script failed for good.
+    GivenUp(CommandLine),
+    /// The script is not in the queue any more.
+    Unknown,
+}
+
+/// A queued script, for `SENTINEL PENDING-SCRIPTS`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pending {
+    pub command_line: CommandLine,
+    pub tries: u32,
+    pub state: JobState,
+}
+
+impl Queue {
+    /// Most scripts in the queue.
+    pub const JOBS_MAX: usize = 256;
+    /// Most scripts that run at the same time.
+    pub const RUNNING_MAX: usize = 16;
+    /// Most starts of one script.
+    pub const TRIES_MAX: u32 = 10;
+    /// The exit code that asks for a retry. Greater ones mean that a retry would fail as well.
+    const TRY_AGAIN: i32 = 1;
+
+    /// Appends a script. Returns the one that was dropped to make room.
+    pub fn add(&mut self, command_line: CommandLine, now: Instant) -> Option<CommandLine> {
+        self.next += 1;
+        self.jobs.push_back(Job {
+            id: JobId(self.next),
+            command_line,
+            tries: 0,
+            state: JobState::Waiting(now),
+            overdue: false,
+        });
+        if self.jobs.len() <= Self::JOBS_MAX {
+            return None;
+        }
+        let oldest = self.jobs.iter().position(|job| !job.state.is_running())?;
+        self.jobs.remove(oldest).map(|job| job.command_line)
+    }
+
+    /// The next script to start now. It counts as running from here on.
+    pub fn start(&mut self, now: Instant) -> Option<(JobId, CommandLine)> {
+        if self.running() >= Self::RUNNING_MAX {
+            return None;
+        }
+        let due = |job: &&mut Job| matches!(job.state, JobState::Waiting(at) if at <= now);
+        let job = self.jobs.iter_mut().find(due)?;
+        job.tries += 1;
+        job.state = JobState::Running(now, None);
+        job.overdue = false;
+        Some((job.id, job.command_line.clone()))
+    }
+
+    /// Records the process id of a started script.
+    pub fn started(&mut self, id: JobId, process: u32) {
+        if let Some(job) = self.jobs.iter_mut().find(|job| job.id == id)
+            && let JobState::Running(_, known) = &mut job.state
+        {
+            *known = Some(process);
+        }
+    }
+
+    /// Records the end of a process. After exit code 1 or a signal the script is retried, with a pause that doubles.
+    pub fn ended(&mut self, id: JobId, end: End, now: Instant, retry_ms: Age) -> JobResult {
+        let Some(at) = self.jobs.iter().position(|job| job.id == id) else {
+            return JobResult::Unknown;
+        };
+        let job = &mut self.jobs[at];
+        let passing = matches!(end, End::Signal(_) | End::Code(Self::TRY_AGAIN));
+        if passing && job.tries < Self::TRIES_MAX {
+            let pause_ms = retry_ms.saturating_mul(1 << (job.tries - 1));
+            job.state = JobState::Waiting(now.plus(pause_ms));
+            return JobResult::Retry(pause_ms);
+        }
+        let command_line = std::mem::take(&mut job.command_line);
+        self.jobs.remove(at);
+        match end {
+            End::Code(0) => JobResult::Done,
+            _ => JobResult::GivenUp(command_line),
+        }
+    }
+
+    /// Program and process id of the scripts that have run for longer than `runtime_ms`. Each is returned once per
+    /// start.
+    pub fn overdue(&mut self, now: Instant, runtime_ms: Age) -> Vec<(String, u32)> {
+        let mut found = Vec::new();
+        for job in &mut self.jobs {
+            if let JobState::Running(since, Some(process)) = job.state
+                && now.since(since) > runtime_ms
+                && !job.overdue
+            {
+                job.overdue = true;
+                found.push((job.command_line.first().cloned().unwrap_or_default(), process));
+            }
+        }
+        found
+    }
+
+    /// When the next script must be started or killed.
+    pub fn wake_at(&self, runtime_ms: Age) -> Option<Instant> {
+        let has_room = self.running() < Self::RUNNING_MAX;
+        let due = |job: &Job| match job.state {
+            JobState::Waiting(at) => has_room.then_some(at),
+            JobState::Running(since, _) => (!job.overdue).then(|| since.plus(runtime_ms.saturating_add(1))),
+        };
+        self.jobs.iter().filter_map(due).min()
+    }
+
+    pub fn running(&self) -> usize {
+        self.jobs.iter().filter(|job| job.state.is_running()).count()
+    }
+
+    pub fn pending(&self) -> Vec<Pending> {
+        let shown = |job: &Job| Pending {
+            command_line: job.command_line.clone(),
+            tries: job.tries,
+            state: job.state,
+        };
+        self.jobs.iter().map(shown).collect()
+    }
+}
+
+impl JobState {
+    pub fn is_running(self) -> bool {
+        matches!(self, Self::Running(..))
+    }
+}

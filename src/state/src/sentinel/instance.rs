@@ -1,0 +1,458 @@
+//! The maps of MASTER(S), REPLICAS and SENTINELS: one field per line, in Sentinel's order, every value a bulk
+//! string. Some consumers read them by position: own fields come after the last of Sentinel's, never between.
+
+use cfgserver_model::resp::{Record, Reply, Value};
+use cfgserver_model::settings::{self, InMaster, Row, Shown};
+use cfgserver_model::text::lost;
+use cfgserver_model::{
+    Address, Age, Facts, Fault, Group, Instant, Member, Naming, Node, NodeId, NodeRole, Place, Revision, Role, RunId,
+    Sighting, Stage, Times, Verdict,
+};
+
+use crate::sentinel::{node_flags, primary_flags, replica_flags};
+
+/// The moment at which ages are measured.
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// Monotonic.
+    pub now: Instant,
+    /// The date; the log's time is not behind the state.
+    pub times: Times,
+}
+
+/// What holds an automatic failover back.
+#[derive(Debug)]
+pub struct Held {
+    pub why: String,
+    /// For how much longer, where that is known.
+    pub left_ms: Option<Age>,
+}
+
+/// Which of our own fields an entry has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Extent {
+    Whole,
+    /// Only fields with information: some clients read the list of all groups for every lookup, and this halves it.
+    Telling,
+}
+
+/// A group as MASTER shows it.
+#[derive(Debug)]
+pub struct PrimaryEntry<'a> {
+    pub group: &'a Group,
+    pub naming: Naming,
+    pub sighting: Option<&'a Sighting>,
+    pub other_nodes: usize,
+    /// What an operator should change about it.
+    pub warnings: Vec<String>,
+    /// Revision of the state that this is read from.
+    pub revision: Revision,
+    /// Where Sentinels listen that are not ours and watch the group.
+    pub foreign: Vec<Address>,
+    /// What would hold an automatic failover back.
+    pub held: Option<Held>,
+    pub moment: Moment,
+    pub extent: Extent,
+}
+
+impl PrimaryEntry<'_> {
+    pub fn render(&self) -> Reply {
+        let Self { group, sighting, .. } = *self;
+        let mut fields = Fields::new();
+        fields.put("name", group.name.as_str());
+        fields.place(&group.primary_place(self.naming));
+        fields.put("runid", run_id(sighting, group.primary_member()));
+        fields.put("flags", primary_flags(group, sighting));
+        fields.link(sighting);
+        if let Some(failover) = &group.failover {
+            let state = match failover.stage {
+                Stage::Promote => "wait_promotion",
+                Stage::Undo { .. } => "none",
+                Stage::Reconfigure { .. } => "reconf_slaves",
+            };
+            fields.put("failover-state", state);
+        }
+        fields.silence(sighting, self.moment.now);
+        if let Some(outage) = &group.outage {
+            fields.put("o-down-time", self.moment.times.log.0.saturating_sub(outage.since.0));
+        }
+        fields.put(settings::DOWN_AFTER.name, self.value(&settings::DOWN_AFTER));
+        fields.reported(sighting, Role::Primary, self.moment.now);
+        fields.put("config-epoch", group.config_epoch);
+        fields.put("num-slaves", group.replicas().count());
+        fields.put("num-other-sentinels", self.other_nodes);
+        for row in [
+            &settings::QUORUM,
+            &settings::FAILOVER_TIMEOUT,
+            &settings::PARALLEL_SYNCS,
+        ] {
+            fields.put(row.name, self.value(row));
+        }
+        for row in [&settings::NOTIFICATION_SCRIPT, &settings::CLIENT_RECONFIG_SCRIPT] {
+            if self.was_changed(row) {
+                fields.put(row.name, self.value(row));
+            }
+        }
+        self.own_fields(&mut fields);
+        fields.into_reply()
+    }
+
+    fn own_fields(&self, fields: &mut Fields) {
+        fields.put("group-version", self.group.version);
+        fields.put("revision", self.revision);
+        let whole = self.extent == Extent::Whole;
+        let mut own = Own { whole, fields };
+        for row in [
+            &settings::MODE,
+            &settings::IDENTITY,
+            &settings::REFUSED_AFTER,
+            &settings::REBOOT_DOWN_AFTER,
+        ] {
+            own.put(row.name, self.value(row), self.was_changed(row));
+        }
+        own.text("last-abort", &self.last_abort());
+        own.text(
+            "lost-writes",
+            &self
+                .group
+                .lost
+                .as_ref()
+                .map_or_else(String::new, |known| lost(&known.loss)),
+        );
+        own.text("last-error", self.sighting.map_or("", Sighting::last_error));
+        own.text("warning", &self.warnings.join("; "));
+        for row in [&settings::AUTH_USER, &settings::RENAME_COMMAND] {
+            own.put(row.name, self.value(row), self.was_changed(row));
+        }
+        own.text("foreign-sentinels", &self.foreign_sentinels());
+        own.fields.host_name(self.group, self.group.primary);
+        for row in settings::TABLE {
+            if let InMaster::Last(name) = row.in_master {
+                own.put(name, self.value(row), self.was_changed(row));
+            }
+        }
+        own.text("failover-held", self.held.as_ref().map_or("", |held| &held.why));
+        own.put("failover-held-ms", self.held_ms(), self.held.is_some());
+    }
+
+    fn value(&self, row: &Row) -> Shown<'_> {
+        (row.value)(&self.group.config, self.moment.times.wall)
+    }
+
+    /// Whether a setting has another value than in a group that was never given one.
+    fn was_changed(&self, row: &Row) -> bool {
+        self.value(row) != row.default_value()
+    }
+
+    /// 0 if nothing holds it back, -1 if it is unknown for how long.
+    fn held_ms(&self) -> i64 {
+        let Some(held) = &self.held else { return 0 };
+        held.left_ms
+            .map_or(-1, |left_ms| i64::try_from(left_ms).unwrap_or(i64::MAX))
+    }
+
+    fn last_abort(&self) -> String {
+        let Some(abort) = &self.group.abort else {
+            return String::new();
+        };
+        match &abort.fault {
+            Fault::NoGoodReplica if abort.replicas.is_empty() => "no-good-replica".to_owned(),
+            Fault::NoGoodReplica => {
+                let why = abort.replicas.iter().map(|(address, why)| format!("{address} {why}"));
+                format!("no-good-replica: {}", why.collect::<Vec<_>>().join("; "))
+            }
+            Fault::Candidate(reason) => format!("candidate: {reason}"),
+            Fault::PrimaryBack => "primary-back".to_owned(),
+            Fault::Timeout => "timeout".to_owned(),
+            Fault::Primary(reason) => format!("primary: {reason}"),
+        }
+    }
+
+    /// `ip:port`, joined by commas; of a Sentinel that was only seen to connect, `ip`.
+    fn foreign_sentinels(&self) -> String {
+        let place = |address: &Address| match address.port {
+            0 => address.ip.to_string(),
+            _ => address.to_string(),
+        };
+        let addresses: Vec<_> = self.foreign.iter().map(place).collect();
+        addresses.join(",")
+    }
+}
+
+/// A replica as REPLICAS shows it.
+#[derive(Debug)]
+pub struct ReplicaEntry<'a> {
+    pub group: &'a Group,
+    pub address: Address,
+    pub naming: Naming,
+    /// What is recorded about it.
+    pub member: &'a Member,
+    pub sighting: Option<&'a Sighting>,
+    pub moment: Moment,
+}
+
+impl ReplicaEntry<'_> {
+    /// Whether REPLICAS shows it: a replica can ask not to be announced.
+    pub fn announced(&self) -> bool {
+        let facts = self.sighting.and_then(|sighting| sighting.facts.as_ref());
+        facts.is_none_or(|facts| facts.announced)
+    }
+
+    pub fn render(&self) -> Reply {
+        let sighting = self.sighting;
+        let mut fields = Fields::new();
+        let place = self.group.place(self.address, self.naming);
+        fields.put("name", format_args!("{place}"));
+        fields.place(&place);
+        fields.put("runid", run_id(sighting, Some(self.member)));
+        fields.put("flags", replica_flags(self.group, self.address, sighting));
+        fields.link(sighting);
+        fields.silence(sighting, self.moment.now);
+        fields.put("down-after-milliseconds", self.group.config.down_after_ms);
+        fields.reported(sighting, Role::Replica, self.moment.now);
+        self.replication_fields(&mut fields);
+        self.own_fields(&mut fields);
+        fields.into_reply()
+    }
+
+    fn replication_fields(&self, fields: &mut Fields) {
+        let facts = self.sighting.and_then(|sighting| sighting.facts.as_ref());
+        let up = facts.is_some_and(|facts| facts.primary_link_up);
+        let down_ms = match facts {
+            // Never connected: Redis shows -1 second.
+            Some(facts) if !up => facts.primary_link_down_ms.map_or(-1000, |ms| ms as i64),
+            _ => 0,
+        };
+        fields.put("master-link-down-time", down_ms);
+        fields.put("master-link-status", if up { "ok" } else { "err" });
+        self.primary_fields(fields, facts.map(|facts| &**facts));
+        let priority = facts.and_then(|facts| facts.priority).or(self.member.priority);
+        fields.put("slave-priority", priority.unwrap_or(100));
+        fields.put("slave-repl-offset", facts.map_or(0, |facts| facts.replica_offset));
+        fields.put("replica-announced", u8::from(self.announced()));
+    }
+
+    /// Some clients ignore a replica of another replica. Behind a bridge or a keeper it is as good as one of the primary.
+    fn primary_fields(&self, fields: &mut Fields, facts: Option<&Facts>) {
+        let group = self.group;
+        if facts.is_some_and(|facts| group.followed_bridge(facts).is_some() || group.follows_keeper(facts)) {
+            let place = group.primary_place(self.naming);
+            fields.put("master-host", place.host());
+            fields.put("master-port", place.address.port);
+            return;
+        }
+        let host = facts.map_or("", |facts| facts.primary_host.as_str());
+        fields.put("master-host", if host.is_empty() { "?" } else { host });
+        fields.put("master-port", facts.map_or(0, |facts| facts.primary_port));
+    }
+
+    fn own_fields(&self, fields: &mut Fields) {
+        let abort = self.group.abort.as_ref();
+        let fault = abort.and_then(|abort| abort.replicas.get(&self.address));
+        fields.put("synced", u8::from(self.member.has_copy()));
+        fields.put("non-empty", u8::from(self.member.non_empty));
+        fields.put("quarantine", self.member.quarantine.as_deref().unwrap_or_default());
+        fields.put("not-promoted", fault.map_or("", |fault| fault));
+        fields.put("last-error", self.sighting.map_or("", Sighting::last_error));
+        fields.host_name(self.group, self.address);
+    }
+}
+
+/// Another node as SENTINELS shows it.
+#[derive(Debug)]
+pub struct NodeEntry<'a> {
+    pub id: NodeId,
+    pub node: &'a Node,
+    /// Its announced host and port.
+    pub told: (String, String),
+    /// This node takes it for down.
+    pub down: bool,
+    /// Milliseconds since its last message, if this node knows.
+    pub contact_ms: Option<Age>,
+    pub leads: bool,
+    pub down_after_ms: u64,
+}
+
+impl NodeEntry<'_> {
+    pub fn render(&self) -> Reply {
+        let silence = self.contact_ms.unwrap_or(0);
+        let mut fields = Fields::new();
+        fields.put("name", &*self.node.my_id.0);
+        fields.put("ip", &self.told.0);
+        fields.put("port", &self.told.1);
+        fields.put("runid", &*self.node.my_id.0);
+        fields.put("flags", node_flags(self.down));
+        fields.put("link-pending-commands", 0);
+        fields.put("link-refcount", 1);
+        fields.put("last-ping-sent", 0);
+        fields.put("last-ok-ping-reply", silence);
+        fields.put("last-ping-reply", silence);
+        if self.down {
+            fields.put("s-down-time", silence);
+        }
+        fields.put("down-after-milliseconds", self.down_after_ms);
+        fields.put("last-hello-message", silence);
+        fields.put("voted-leader", "?");
+        fields.put("voted-leader-epoch", 0);
+        fields.put("node-id", self.id);
+        fields.put("node-role", node_role_name(self.node.role));
+        fields.put("node-leads", u8::from(self.leads));
+        fields.into_reply()
+    }
+}
+
+/// `voter` or `learner`.
+pub fn node_role_name(role: NodeRole) -> &'static str {
+    match role {
+        NodeRole::Voter => "voter",
+        NodeRole::Learner => "learner",
+    }
+}
+
+/// The run id of INFO, else the recorded one, else nothing.
+fn run_id<'a>(sighting: Option<&'a Sighting>, member: Option<&'a Member>) -> &'a str {
+    let seen = sighting
+        .and_then(|sighting| sighting.facts.as_ref())
+        .map(|facts| &facts.run_id);
+    let recorded = member.and_then(|member| member.run_id.as_ref());
+    seen.or(recorded).map_or("", RunId::as_str)
+}
+
+/// About what an entry takes.
+pub const ENTRY_BYTES: usize = 1_536;
+
+/// Our own fields of an entry.
+struct Own<'a> {
+    /// Also fields without information.
+    whole: bool,
+    fields: &'a mut Fields,
+}
+
+impl Own<'_> {
+    fn put(&mut self, name: &'static str, value: impl Value, tells: bool) {
+        if tells || self.whole {
+            self.fields.put(name, value);
+        }
+    }
+
+    fn text(&mut self, name: &'static str, text: &str) {
+        self.put(name, text, !text.is_empty());
+    }
+}
+
+/// Fields in the order in which they are put.
+#[derive(Debug)]
+struct Fields(Record);
+
+impl Fields {
+    fn new() -> Self {
+        Self(Record::with_capacity(ENTRY_BYTES))
+    }
+
+    fn put(&mut self, name: &'static str, value: impl Value) {
+        self.0.put(name, value);
+    }
+
+    fn place(&mut self, place: &Place) {
+        match &place.host {
+            Some(host) => self.put("ip", host.as_str()),
+            None => self.put("ip", place.address.ip),
+        }
+        self.put("port", place.address.port);
+    }
+
+    /// Host name and address: an instance with a host name has both.
+    fn host_name(&mut self, group: &Group, address: Address) {
+        if let Some(host) = group.hosts.get(&address) {
+            self.put("host-name", host.as_str());
+            self.put("address", address.ip);
+        }
+    }
+
+    fn link(&mut self, sighting: Option<&Sighting>) {
+        self.put("link-pending-commands", sighting.map_or(0, |sighting| sighting.pending));
+        self.put("link-refcount", 1);
+    }
+
+    fn silence(&mut self, sighting: Option<&Sighting>, now: Instant) {
+        let age = |then: Option<Instant>| then.map_or(0, |then| now.since(then));
+        self.put(
+            "last-ping-sent",
+            age(sighting.and_then(|sighting| sighting.ping_sent_at)),
+        );
+        self.put("last-ok-ping-reply", age(sighting.map(|sighting| sighting.ok_reply_at)));
+        self.put("last-ping-reply", age(sighting.map(|sighting| sighting.reply_at)));
+        if let Some(since) = sighting.and_then(down_since) {
+            self.put("s-down-time", now.since(since));
+        }
+    }
+
+    fn reported(&mut self, sighting: Option<&Sighting>, expected: Role, now: Instant) {
+        let age = |then: Option<Instant>| then.map_or(0, |then| now.since(then));
+        let facts = sighting.and_then(|sighting| sighting.facts.as_ref());
+        let role = match facts.map_or(expected, |facts| facts.role) {
+            Role::Primary => "master",
+            Role::Replica => "slave",
+        };
+        self.put("info-refresh", age(sighting.and_then(|sighting| sighting.facts_at)));
+        self.put("role-reported", role);
+        self.put("role-reported-time", age(sighting.map(|sighting| sighting.role_since)));
+    }
+
+    fn into_reply(self) -> Reply {
+        Reply::Record(self.0)
+    }
+}
+
+fn down_since(sighting: &Sighting) -> Option<Instant> {
+    match sighting.verdict {
+        Verdict::Down { since } => Some(since),
+        Verdict::Up | Verdict::Unknown => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cfgserver_model::settings::TABLE;
+    use cfgserver_model::settings::sample::everything_changed;
+    use cfgserver_model::testing::group;
+
+    use super::*;
+
+    #[test]
+    fn a_master_entry_shows_each_setting_once_unless_it_is_hidden() {
+        let group = Group {
+            config: everything_changed(),
+            ..group()
+        };
+        for extent in [Extent::Whole, Extent::Telling] {
+            let entry = PrimaryEntry {
+                group: &group,
+                naming: Naming::Addresses,
+                sighting: None,
+                other_nodes: 0,
+                warnings: Vec::new(),
+                revision: 1,
+                foreign: Vec::new(),
+                held: None,
+                moment: Moment {
+                    now: Instant(0),
+                    times: Times::default(),
+                },
+                extent,
+            };
+            let Reply::Record(fields) = entry.render() else {
+                panic!("a map")
+            };
+            let times = |name: &str| fields.fields().filter(|(known, _)| *known == name.as_bytes()).count();
+            for row in TABLE {
+                let (name, expected) = match row.in_master {
+                    InMaster::Hidden => (row.name, 0),
+                    InMaster::Placed => (row.name, 1),
+                    InMaster::Last(name) => (name, 1),
+                };
+                assert_eq!(times(name), expected, "{name}");
+            }
+        }
+    }
+}

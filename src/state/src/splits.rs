@@ -1,0 +1,371 @@
+//! Servers of pools that get groups of their own, with their keys.
+//!
+//! What does not live here: which servers may (`cfgserver_leader::fleet`), and the next step (`cfgserver_leader::planned_work`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
+use cfgserver_model::{
+    Address, EventKind, Failover, FormerMember, Group, GroupName, Joining, Membership, Monitored, OwnSettings,
+    ReconfStep, Revision, Stage, Twin, settings,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::apply::Change;
+use crate::{
+    AppliedGroup, BEGUN_SPLITS_LEVEL, NewMembers, Rejection, State, SwitchProof, failover, groups, halves, members,
+};
+
+/// From this level on all nodes know of splits.
+pub(super) const SPLITS_LEVEL: u32 = 4;
+
+/// A step of a split, planned on the version `on` of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SplitChange {
+    /// All proxies know where the halves are: the former primary joins its group again, and both delete foreign keys.
+    Followed { on: Revision },
+    /// A group has deleted the keys of the other half.
+    Cleaned { on: Revision, group: GroupName },
+}
+
+impl State {
+    /// The group that answers to the name of a group which is still a part of it.
+    pub fn group_before_split(&self, name: &str) -> Option<&Arc<Group>> {
+        self.group_named(self.pending_split(name)?.from.as_str())
+    }
+
+    /// The split that makes a group of this name.
+    pub fn pending_split(&self, name: &str) -> Option<&Split> {
+        let mut pending = self.splits().filter(|(_, _, split)| split.is_pending());
+        pending
+            .find(|(_, new, _)| new.as_str() == name)
+            .map(|(.., split)| split)
+    }
+}
+
+/// Takes new splits over. The configuration of the pool has the names of all servers by now.
+pub(super) fn begin(
+    change: &mut Change<'_>,
+    pool: &PoolName,
+    new: &BTreeMap<GroupName, Split>,
+) -> Result<(), Rejection> {
+    let known = change.state.pool(pool.as_str()).ok_or(Rejection::Moved)?;
+    // Proxies get the names of the groups that the servers are to have: that is news also where the ring stays.
+    let mut pool = known.renewed(change.revision);
+    let mut splits = BTreeMap::clone(&pool.splits);
+    for (name, split) in new {
+        if let Some(known) = splits.get_mut(name) {
+            // An operator vouches for more proxies, or has given the new group more servers. What those have comes from the same group.
+            known.ignored_proxies.extend(split.ignored_proxies.iter().cloned());
+            let has_more = !split.servers.is_subset(&known.servers);
+            if has_more && known.is_pending() && change.level() >= BEGUN_SPLITS_LEVEL {
+                known.servers.extend(split.servers.iter().cloned());
+                known.names = change.revision;
+            }
+            continue;
+        }
+        let split = Split {
+            names: change.revision,
+            since: change.now(),
+            version: change.revision,
+            stage: SplitStage::Copying,
+            ..split.clone()
+        };
+        check_new(change, &pool, &splits, (name, &split))?;
+        splits.insert(name.clone(), split);
+    }
+    pool.splits = Arc::new(splits);
+    change.replace_pool(pool);
+    Ok(())
+}
+
+/// Whether the split can begin beside the other ones of its pool.
+fn check_new(
+    change: &Change<'_>,
+    pool: &Pool,
+    others: &BTreeMap<GroupName, Split>,
+    (name, split): (&GroupName, &Split),
+) -> Result<(), Rejection> {
+    // The keys of another pool would go along with those of its group, and be deleted.
+    let is_kin = |server: &PoolServer| server.group == split.from || split.kin.contains(&server.group);
+    let mut other_pools = change.state.pools().filter(|other| other.name != pool.name);
+    if let Some(other) = other_pools.find(|other| other.config.servers.iter().any(is_kin)) {
+        return Err(Rejection::InPool(other.name.clone()));
+    }
+    let overlaps = |known: &Split| {
+        let has_one = split.instances.iter().any(|one| known.instances.contains(one));
+        has_one || !known.servers.is_disjoint(&split.servers)
+    };
+    let is_taken = change.state.group_named(name.as_str()).is_some()
+        || change.state.splits().any(|(_, known, _)| known == name)
+        || others.values().any(overlaps);
+    let has_group = change.state.group_named(split.from.as_str()).is_some();
+    if is_taken || !has_group || !is_still_wanted(&pool.config, name, split) {
+        return Err(Rejection::Moved);
+    }
+    Ok(())
+}
+
+/// The split that a second candidate belongs to.
+fn of_twin<'a>(state: &'a State, group: &Group, twin: &Twin) -> Option<(&'a Arc<Pool>, &'a GroupName, &'a Split)> {
+    let has_it = |split: &Split| split.from == group.name && split.instances.contains(&twin.address);
+    let mut pending = state.splits().filter(|(_, _, split)| split.is_pending());
+    pending.find(|(_, _, split)| has_it(split))
+}
+
+/// Whether a part of a group is still to leave it with this instance as its primary. The group keeps the other candidate, and
+/// its primary is none of the instances that leave: it is to serve nobody for a while.
+pub(super) fn is_wanted(state: &State, group: &Group, candidate: Address, twin: &Twin) -> bool {
+    let stay = |split: &Split| {
+        [candidate, group.primary]
+            .iter()
+            .all(|one| !split.instances.contains(one))
+    };
+    of_twin(state, group, twin).is_some_and(|(_, _, split)| stay(split))
+}
+
+/// A failover has promoted two instances, and the group has the first one as its primary. The second one and its kind become a
+/// group of their own. The former primary leaves: it must not serve proxies that do not know of this yet.
+pub(super) fn part(
+    change: &mut Change<'_>,
+    group: &mut Group,
+    failover: &Failover,
+    proof: &SwitchProof,
+) -> Result<(), Rejection> {
+    let twin = failover.twin.as_ref().ok_or(Rejection::NoSuchFailover)?;
+    let found = of_twin(change.state, group, twin);
+    let found = found.map(|(pool, name, split)| (pool.name.clone(), name.clone(), split.clone()));
+    let (pool, name, split) = found.ok_or(Rejection::Moved)?;
+
+    let (mut parted, mut hosts) = (BTreeMap::new(), BTreeMap::new());
+    for address in &split.instances {
+        parted.extend(group.members.remove(address).map(|member| (*address, member)));
+        hosts.extend(group.hosts.remove(address).map(|host| (*address, host)));
+    }
+    let former = failover.old_primary;
+    let lineage = group.members.remove(&former).and_then(|member| member.lineage);
+    group.hosts.remove(&former);
+    change.put(group.clone());
+    let mut membership = change
+        .state
+        .membership(group.id)
+        .map_or_else(Membership::default, |known| known.as_ref().clone());
+    let left = FormerMember {
+        run_id: failover.old_run_id.clone(),
+        lineage,
+        was_member: true,
+        at: change.now(),
+    };
+    membership.left.insert(former, left);
+    change.put_membership(group.id, membership);
+
+    let monitored = Monitored {
+        address: twin.address,
+        host: hosts.get(&twin.address).cloned(),
+        quorum: split.quorum,
+    };
+    let id = groups::create(change, &name, &monitored, &with_login(group, &split.own), parted)?;
+    let mut new = change.state.group(id).ok_or(Rejection::Moved)?.as_ref().clone();
+    failover::record(&mut new, twin.address, proof, None);
+    (new.hosts, new.epoch, new.config_epoch) = (hosts, group.epoch, group.epoch);
+    new.histories.clone_from(&group.histories);
+    let steps = new
+        .replicas()
+        .map(|(address, _)| (*address, ReconfStep::Waiting))
+        .collect();
+    new.failover = Some(Failover {
+        candidate: twin.address,
+        candidate_run_id: twin.run_id.clone(),
+        stage: Stage::Reconfigure { steps },
+        twin: None,
+        ..failover.clone()
+    });
+    // Clients may have asked for this name before, and got the former primary.
+    let switch = EventKind::Switch {
+        group: name.clone(),
+        from: former,
+        to: twin.address,
+    };
+    change.tell(id, switch);
+    change.put(new);
+    let applied = AppliedGroup {
+        instances: split.instances.clone(),
+        own: split.own.clone(),
+        ..AppliedGroup::default()
+    };
+    change.put_applied(id, applied);
+
+    // It has got a new version with the primary of the group.
+    let pool = change.state.pool(pool.as_str()).ok_or(Rejection::Moved)?;
+    let mut config = pool.config.as_ref().clone();
+    config.regroup(&split.servers, &name);
+    let mut pool = pool.configured(Arc::new(config), change.revision);
+    pool.moved = change.revision;
+    pool.readable.parted(&split.from, &split.instances, change.revision);
+    put_stage(change, &mut pool, &name, SplitStage::Following { former });
+    let histories = halves::begin(change, [&split.from, &name]);
+    if let Some(split) = Arc::make_mut(&mut pool.splits).get_mut(&name) {
+        split.histories = histories;
+    }
+    change.put_pool(pool);
+    Ok(())
+}
+
+/// The instances were reached with the login of their group: without another one in the file, it stays theirs.
+fn with_login(group: &Group, own: &OwnSettings) -> OwnSettings {
+    const LOGIN: [&str; 6] = [
+        "auth-user",
+        "auth-pass",
+        "other-auth-pass",
+        "rename-command",
+        "tls",
+        "tls-name",
+    ];
+    let mut all = own.clone();
+    for row in settings::TABLE.iter().copied().filter(|row| LOGIN.contains(&row.name)) {
+        let is_set = own.settings.iter().any(|setting| settings::is_of(row, setting));
+        if !is_set && group.own.has(row.name) {
+            all.settings.extend(settings::of_row(&group.config, row));
+        }
+    }
+    all
+}
+
+fn put_stage(change: &Change<'_>, pool: &mut Pool, name: &GroupName, stage: SplitStage) {
+    if let Some(split) = Arc::make_mut(&mut pool.splits).get_mut(name) {
+        (split.stage, split.version) = (stage, change.revision);
+    }
+}
+
+pub(super) fn apply(
+    change: &mut Change<'_>,
+    pool: &PoolName,
+    name: &GroupName,
+    wanted: &SplitChange,
+) -> Result<(), Rejection> {
+    let mut pool = change
+        .state
+        .pool(pool.as_str())
+        .map(|pool| Pool::clone(pool))
+        .ok_or(Rejection::Moved)?;
+    let split = pool.splits.get(name).cloned().ok_or(Rejection::Moved)?;
+    let (SplitChange::Followed { on } | SplitChange::Cleaned { on, .. }) = wanted;
+    if *on != split.version {
+        return Err(Rejection::Moved);
+    }
+    match (wanted, split.stage) {
+        (SplitChange::Followed { .. }, SplitStage::Following { former }) => {
+            let left = BTreeSet::from([split.from.clone(), name.clone()]);
+            put_stage(change, &mut pool, name, SplitStage::Cleaning { left });
+            change.replace_pool(pool);
+            let group = change.state.group_named(split.from.as_str()).cloned();
+            group.map_or(Ok(()), |group| join_again(change, &group, former))
+        }
+        (SplitChange::Cleaned { group, .. }, SplitStage::Cleaning { mut left }) => {
+            left.remove(group);
+            if left.is_empty() {
+                Arc::make_mut(&mut pool.splits).remove(name);
+            } else {
+                put_stage(change, &mut pool, name, SplitStage::Cleaning { left });
+            }
+            change.replace_pool(pool);
+            Ok(())
+        }
+        _ => Err(Rejection::Moved),
+    }
+}
+
+/// The former primary becomes a replica of the half that its group keeps, unless an operator has other plans for it.
+fn join_again(change: &mut Change<'_>, group: &Group, former: Address) -> Result<(), Rejection> {
+    let Some(membership) = change.state.membership(group.id).cloned() else {
+        return Ok(());
+    };
+    let Some(run_id) = membership.left.get(&former).and_then(|left| left.run_id.clone()) else {
+        return Ok(());
+    };
+    let mut new = NewMembers {
+        on: membership.version,
+        joining: membership.joining.clone(),
+        leaving: membership.leaving.clone(),
+        ..NewMembers::default()
+    };
+    let joining = Joining {
+        run_id,
+        may_discard: false,
+        // What it holds is the data of the group.
+        copies: true,
+    };
+    new.joining.insert(former, joining);
+    members::want(change, group, &new)
+}
+
+/// Whether the servers have the groups that the split means them to have.
+fn is_still_wanted(config: &PoolConfig, name: &GroupName, split: &Split) -> bool {
+    let group = if split.is_pending() { &split.from } else { name };
+    let serves = |server: &ServerName| {
+        let mut servers = config.servers.iter();
+        servers.any(|known| known.name == *server && known.group == *group)
+    };
+    config.servers.iter().any(|server| server.group == split.from) && split.servers.iter().all(serves)
+}
+
+/// Ends the splits of a pool whose servers have other groups by now, or are gone: an operator has other plans.
+pub(super) fn end_unwanted(change: &mut Change<'_>, pool: &PoolName) -> Result<(), Rejection> {
+    let Some(pool) = change.state.pool(pool.as_str()).filter(|pool| !pool.splits.is_empty()) else {
+        return Ok(());
+    };
+    let mut pool = Pool::clone(pool);
+    let config = pool.config.clone();
+    let all = BTreeMap::clone(&pool.splits).into_iter();
+    let (wanted, ended): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        all.partition(|(name, split)| is_still_wanted(&config, name, split));
+    if ended.is_empty() {
+        return Ok(());
+    }
+    pool.splits = Arc::new(wanted);
+    change.replace_pool(pool);
+    for split in ended.into_values().filter(Split::is_pending) {
+        let Some(group) = change.state.group_named(split.from.as_str()).cloned() else {
+            continue;
+        };
+        let known = change.state.membership(group.id).cloned().unwrap_or_default();
+        let mut new = NewMembers {
+            on: known.version,
+            joining: known.joining.clone(),
+            leaving: known.leaving.clone(),
+            ..NewMembers::default()
+        };
+        new.joining.retain(|address, _| !split.instances.contains(address));
+        let instances = split
+            .instances
+            .iter()
+            .filter(|address| group.members.contains_key(*address));
+        new.leaving.extend(instances);
+        members::want(change, &group, &new)?;
+    }
+    Ok(())
+}
+
+/// An operator wants the instances of a group to stay as they are: what is to part from it and has not yet, stays a part.
+/// Returns the instances that were to go.
+pub(super) fn cancel(change: &mut Change<'_>, group: &Group) -> BTreeSet<Address> {
+    let is_meant = |split: &Split| split.from == group.name && split.is_pending();
+    let pools = change.state.pools().filter(|pool| pool.splits.values().any(is_meant));
+    let pools: Vec<Arc<Pool>> = pools.cloned().collect();
+    let mut instances = BTreeSet::new();
+    for pool in pools {
+        // Proxies get the old name of the group again.
+        let mut pool = pool.renewed(change.revision);
+        let splits = Arc::make_mut(&mut pool.splits);
+        splits.retain(|_, split| {
+            if is_meant(split) {
+                instances.extend(split.instances.iter().copied());
+            }
+            !is_meant(split)
+        });
+        change.replace_pool(pool);
+    }
+    instances
+}

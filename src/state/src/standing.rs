@@ -1,0 +1,114 @@
+//! Whether the cluster gives orders: after a restore or a recovery, another one may act on the same instances.
+
+use std::sync::Arc;
+
+use cfgserver_model::{Group, Mode, NODE_CHARS, OwnCluster, Side, Standing, Timestamp};
+
+use crate::apply::Change;
+use crate::{LEVEL, Rejection, State};
+
+impl State {
+    /// Begins a later generation, whose nodes others recognise. It only watches until it knows that it is alone.
+    pub fn begin_generation(&mut self, now: Timestamp) {
+        let header = self.header_mut();
+        header.generation = now.0.max(header.generation + 1);
+        header.standing = Standing::Watches { others: "".into() };
+        // Its only node understands all commands.
+        header.level = header.level.max(LEVEL);
+    }
+
+    /// Whether orders may be sent now.
+    pub fn gives_orders(&self) -> bool {
+        self.header().standing == Standing::Acts
+    }
+
+    /// Whether the instances are left to another cluster.
+    pub fn only_watches(&self) -> bool {
+        self.header().standing.only_watches()
+    }
+
+    /// What the nodes of this cluster are recognised by.
+    pub fn own_cluster(&self) -> OwnCluster {
+        let header = self.header();
+        let nodes = header.nodes.values().map(|node| {
+            let id = &node.my_id.0;
+            id.get(..NODE_CHARS).unwrap_or(id).into()
+        });
+        OwnCluster {
+            side: Side::new(header.cluster.as_ref(), header.generation, &header.standing),
+            nodes: nodes.collect(),
+            may_close: !header.standing.only_watches(),
+        }
+    }
+
+    /// The group as it is planned for: in a cluster that only watches, switches of others are adopted, and nothing is ordered.
+    pub fn as_managed(&self, group: &Arc<Group>) -> Arc<Group> {
+        if !self.only_watches() || group.config.mode == Mode::Observe {
+            return group.clone();
+        }
+        let mut watched = group.as_ref().clone();
+        watched.config.mode = Mode::Observe;
+        Arc::new(watched)
+    }
+}
+
+pub(super) fn stand(change: &mut Change<'_>, on: &Standing, next: &Standing) -> Result<(), Rejection> {
+    let header = change.state.header_mut();
+    if header.standing != *on {
+        return Err(Rejection::Moved);
+    }
+    if on != next {
+        header.standing = next.clone();
+        change.mark();
+    }
+    Ok(())
+}
+
+/// An operator resumes planned work: the cluster acts, whoever else does. Its generation is later than any other, so that the
+/// nodes of those stop.
+pub(super) fn resume(change: &mut Change<'_>) {
+    let now = change.now();
+    let header = change.state.header_mut();
+    let replaced_by = match &header.standing {
+        Standing::Acts => return,
+        Standing::Replaced { generation, .. } => *generation,
+        Standing::Watches { .. } | Standing::Ready => 0,
+    };
+    header.generation = now.0.max(header.generation + 1).max(replaced_by + 1);
+    header.standing = Standing::Acts;
+    change.mark();
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use cfgserver_model::PlannedWork;
+
+    use super::*;
+    use crate::{Command, Entry, Outcome, PlannedWorkChange, apply};
+
+    fn done(state: &mut State, command: Command) -> bool {
+        let applied = apply(state, &Entry::new(command, Timestamp(50)));
+        !matches!(applied.outcome, Outcome::Rejected(_))
+    }
+
+    #[test]
+    fn a_recovered_cluster_acts_when_it_is_told_to_and_is_later_than_the_one_that_replaced_it() {
+        let mut state = State::default();
+        assert!(state.gives_orders(), "one that was never restored");
+        state.begin_generation(Timestamp(40));
+        assert!(!state.gives_orders() && state.only_watches());
+        let replaced = Standing::Replaced {
+            others: "10.0.0.9".into(),
+            generation: 70,
+        };
+        let (on, next) = (state.header().standing.clone(), replaced);
+        let command = Command::Stand { on, next };
+        assert!(done(&mut state, command.clone()));
+        assert!(!done(&mut state, command), "planned on what held before");
+        let change = PlannedWorkChange::Switch(PlannedWork::On);
+        assert!(done(&mut state, Command::Planned { change }));
+        assert!(state.gives_orders());
+        assert_eq!(state.header().generation, 71);
+    }
+}

@@ -1,0 +1,42 @@
+//! The file of a fleet: how it is read, what a plan of it says, and what `apply` does to real instances.
+
+mod cancelled;
+mod clients;
+mod files;
+mod homes;
+mod plans;
+mod pool_requests;
+mod proxies;
+mod real;
+mod redis_settings;
+mod rolled_out;
+mod same_names;
+mod sentinels;
+mod settings;
+mod splits;
+mod updates;
+
+use std::path::PathBuf;
+
+use cfgserver_cli::tools::fleet_file::{FileFault, Parsed, SourceFile, parse};
+
+fn source(name: &str, content: impl AsRef<[u8]>) -> SourceFile {
+    SourceFile {
+        path: PathBuf::from(name),
+        content: content.as_ref().to_vec(),
+    }
+}
+
+fn read(text: &str) -> Result<Parsed, Vec<FileFault>> {
+    parse(&[source("fleet.toml", text)])
+}
+
+#[track_caller]
+fn good(text: &str) -> Parsed {
+    read(text).unwrap_or_else(|faults| panic!("{}", lines(&faults)))
+}
+
+fn lines(faults: &[FileFault]) -> String {
+    let lines: Vec<String> = faults.iter().map(ToString::to_string).collect();
+    lines.join("\n")
+}

@@ -1,0 +1,76 @@
+//! The simulator of joined pools: the real relay, its start and its noters between two models of Redis.
+//!
+//! ```text
+//! world     who takes the next step, and the faults       server    a primary and its stream; scripts has the relay's scripts
+//! process   a relay with its connections                  clients   writes in both regions, and the rules
+//! ```
+//!
+//! The rules:
+//!
+//! 1. When all works again and writes stop, both sides have the same keys, values and times.
+//! 2. Each write is applied at most once on each side. One that is missing was saved, or was in a process that died.
+//! 3. No write returns to the side that it came from, unless that has lost it.
+//! 4. A replacing write never beats one that is much younger.
+//! 5. An expiry on one side never removes a key that lives on the other one.
+//! 6. A side without its mark is never copied from.
+//! 7. A relay that was replaced changes nothing.
+//!
+//! After a loss of data or notes, 4 and 5 are not judged; after a second loss, 2 only for later writes.
+
+mod clients;
+mod process;
+mod scripts;
+mod server;
+mod world;
+
+use world::World;
+
+use crate::panics;
+use crate::record::Story;
+use crate::runner::{Run, Simulator};
+
+pub(crate) const SIMULATOR: Simulator = Simulator {
+    name: "joined",
+    command: "scripts/sim --joined",
+    regression_seeds: &[
+        120_435,
+        355_818,
+        454_058,
+        466_591,
+        471_461,
+        870_650,
+        921_744,
+        2_302_014_250_000_035_741,
+        2_302_014_250_000_036_723,
+        2_302_014_250_000_046_760,
+    ],
+    seeds: 1_000,
+    goals: || GOALS.to_vec(),
+    rare_goals: &[],
+    long_sweep: 100_000,
+    run,
+};
+
+const GOALS: &[&str] = &[
+    "backlog: read a second time",
+    "big key: ordered",
+    "decider: handed over",
+    "filling: all keys listed",
+    "filling: values saved",
+    "key: conflict",
+    "key: copied",
+    "loss: first",
+    "loss: further",
+    "operator: asked",
+    "write: lost against a younger one",
+];
+
+fn run(seed: u64, story: Story) -> Run {
+    let mut world = World::new(seed, story);
+    Run {
+        result: panics::catch(|| world.run()),
+        fingerprint: vec![world.chance.next()],
+        coverage: world.coverage,
+        story: world.story.into_lines(),
+    }
+}

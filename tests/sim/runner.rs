@@ -1,0 +1,71 @@
+//! The runner of all simulators: replays one seed, or sweeps many.
+//!
+//! ```text
+//! sweep         runs seeds on several threads, and judges the result      seeds      which seeds a sweep runs
+//! command_line  the options of scripts/sim                                progress   reports during a long sweep
+//! trials        the fixed sweeps as tests                                 self_test  shows that a sweep can fail
+//! ```
+
+pub(crate) mod command_line;
+mod progress;
+mod seeds;
+mod self_test;
+mod sweep;
+pub(crate) mod trials;
+
+use seeds::Seeds;
+#[cfg(feature = "mutations")]
+pub(crate) use sweep::first_failure;
+
+use crate::record::{Coverage, Story};
+
+/// What the runner needs to know about a simulator.
+pub(crate) struct Simulator {
+    /// Its name in tests and in the manual.
+    pub(crate) name: &'static str,
+    /// The command that runs it.
+    pub(crate) command: &'static str,
+    /// Seeds that once found a bug, or that reach a goal which few others do. The fixed sweep starts with them.
+    pub(crate) regression_seeds: &'static [u64],
+    /// The fixed sweep continues with the seeds from 1 to this.
+    pub(crate) seeds: u64,
+    /// The situations that the simulator is meant to reach, by their coverage marks.
+    pub(crate) goals: fn() -> Vec<&'static str>,
+    /// Goals that are too rare for the fixed sweep.
+    pub(crate) rare_goals: &'static [&'static str],
+    /// Any sweep of at least this many seeds must reach all goals, including the rare ones.
+    pub(crate) long_sweep: u64,
+    pub(crate) run: fn(u64, Story) -> Run,
+}
+
+/// The outcome of one seed.
+pub(crate) struct Run {
+    /// The violated invariant, if any.
+    pub(crate) result: Result<(), String>,
+    pub(crate) coverage: Coverage,
+    /// The event log; empty unless the run was given a story that is kept.
+    pub(crate) story: Vec<String>,
+    /// Values that depend on the whole run, but not on whether its story is kept.
+    pub(crate) fingerprint: Vec<u64>,
+}
+
+impl Simulator {
+    fn fixed_seeds(&self) -> Seeds {
+        Seeds::new(self.regression_seeds, 1..=self.seeds)
+    }
+
+    /// Runs a seed, and fails it unless replays are identical to that run and to each other.
+    fn run_and_replay(&self, seed: u64) -> Run {
+        let [silent, mut first, second] =
+            [Story::default(), Story::kept(), Story::kept()].map(|story| (self.run)(seed, story));
+        let is_same = |other: &Run| {
+            (&other.result, &other.fingerprint, &other.coverage.marks)
+                == (&first.result, &first.fingerprint, &first.coverage.marks)
+        };
+        if !is_same(&silent) || !is_same(&second) || first.story != second.story {
+            let lines = first.story.iter().zip(&second.story).find(|(one, other)| one != other);
+            first.result = Err(format!("not deterministic: first differing events {lines:?}"));
+        }
+        first
+    }
+}

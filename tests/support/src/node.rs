@@ -1,0 +1,321 @@
+//! A cfgserver node as a real process.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Output};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+use super::{Client, Lab, Process, SOON, Value, wait_until};
+
+/// How to start a node. The listen address and the data directory follow from the port.
+#[derive(Clone, Debug, Default)]
+pub struct NodeOptions {
+    pub id: u64,
+    pub port: u16,
+    /// More words for the command line.
+    pub words: Vec<String>,
+}
+
+/// A node: its process may run or not; folder, port and log stay.
+pub struct Node {
+    pub id: u64,
+    pub port: u16,
+    words: Vec<String>,
+    /// The option with its address.
+    listen: &'static str,
+    /// The program that every later start runs.
+    program: String,
+    /// How many files it may open, from its start on.
+    open_files: Option<u64>,
+    pub folder: PathBuf,
+    log: PathBuf,
+    stop_file: PathBuf,
+    process: Option<Process>,
+    /// User and password with which the test connects.
+    login: Mutex<Option<[String; 2]>>,
+}
+
+impl Node {
+    /// A cluster of one, running.
+    pub fn alone(world: &Lab) -> Self {
+        let options = NodeOptions {
+            id: 1,
+            port: world.port(),
+            words: Vec::new(),
+        };
+        let mut node = Self::new(world, options);
+        node.start();
+        node.wait_ready();
+        node
+    }
+
+    /// A node that is not started yet.
+    pub fn new(world: &Lab, options: NodeOptions) -> Self {
+        let name = format!("node-{}-{}", options.id, options.port);
+        let log = world.folder().join(format!("{name}.log"));
+        world.watch_log(&log);
+        Self {
+            id: options.id,
+            port: options.port,
+            words: options.words,
+            listen: "--listen",
+            program: program(),
+            open_files: None,
+            folder: world.folder().join(&name),
+            stop_file: world.folder().join(format!("{name}.stop")),
+            log,
+            process: None,
+            login: Mutex::default(),
+        }
+    }
+
+    /// Adds to the command line of every later start.
+    pub fn add_words(&mut self, words: &[&str]) {
+        self.words.extend(words.iter().map(|word| (*word).to_owned()));
+    }
+
+    /// Every later start runs another program, such as an earlier release.
+    pub fn run_program(&mut self, program: &str) {
+        program.clone_into(&mut self.program);
+    }
+
+    /// Every later start is at another port.
+    pub fn move_to(&mut self, port: u16) {
+        let (from, to) = (self.port.to_string(), port.to_string());
+        self.words.iter_mut().for_each(|word| *word = word.replace(&from, &to));
+        self.port = port;
+    }
+
+    /// From the next start on, clients must speak TLS.
+    pub fn listen_by_tls(&mut self) {
+        self.listen = "--tls-listen";
+    }
+
+    /// Every later start has this hard limit of open files.
+    pub fn limit_open_files(&mut self, limit: u64) {
+        self.open_files = Some(limit);
+    }
+
+    /// Puts another soft limit of open files in force while it runs; the one before.
+    pub fn set_open_files(&self, limit: u64) -> u64 {
+        let id = i32::try_from(self.process.as_ref().expect("it runs").id()).unwrap();
+        let new = Rlimit {
+            current: Some(limit),
+            // Its own as well: it has inherited it.
+            maximum: getrlimit(Resource::Nofile).maximum,
+        };
+        let before = prlimit(Pid::from_raw(id), Resource::Nofile, new).unwrap();
+        before.current.unwrap_or(u64::MAX)
+    }
+
+    /// Files that are open now.
+    pub fn files_open(&self) -> usize {
+        let id = self.process.as_ref().expect("it runs").id();
+        std::fs::read_dir(format!("/proc/{id}/fd")).unwrap().count()
+    }
+
+    /// The command that `start` runs.
+    pub fn command(&self) -> Command {
+        let mut command = match self.open_files {
+            None => without_settings(&self.program),
+            Some(limit) => {
+                let mut shell = without_settings("sh");
+                shell.args([
+                    "-c",
+                    "ulimit -n \"$0\" && exec \"$@\"",
+                    &limit.to_string(),
+                    &self.program,
+                ]);
+                shell
+            }
+        };
+        if !self.words.iter().any(|word| word == "--log-level") {
+            command.env("CFGSERVER_LOG_LEVEL", "debug");
+        }
+        command
+            .arg("serve")
+            .args(["--node-id", &self.id.to_string()])
+            .args([self.listen, &format!("127.0.0.1:{}", self.port)])
+            .args(["--data-dir", &self.folder.to_string_lossy()])
+            .args(&self.words)
+            .env("CFGSERVER_STOP_FILE", &self.stop_file);
+        command
+    }
+
+    /// Starts the process; does not wait for it.
+    #[track_caller]
+    pub fn start(&mut self) {
+        assert!(!self.is_running(), "node {} still runs", self.id);
+        self.process = Some(Process::start(&mut self.command(), &self.log));
+    }
+
+    /// Waits until the node answers lookups.
+    #[track_caller]
+    pub fn wait_ready(&mut self) {
+        wait_until(&format!("node {} answers", self.id), SOON, || {
+            let log = self.log_text();
+            let end = &log[log.len().saturating_sub(1000)..];
+            assert!(self.is_running(), "node {} ended:\n{end}", self.id);
+            let answer = self.try_call(&["SENTINEL", "MASTERS"]);
+            answer.is_some_and(|answer| matches!(answer, Value::Array(_)))
+        });
+    }
+
+    /// Every later connection of the test has this login.
+    pub fn log_in_as(&self, user: &str, password: &str) {
+        *self.login.lock().unwrap() = Some([user, password].map(str::to_owned));
+    }
+
+    fn connect(&self) -> io::Result<Client> {
+        let mut client = Client::connect(self.port)?;
+        if let Some([user, password]) = &*self.login.lock().unwrap() {
+            client.try_call(&["AUTH", user, password])?;
+        }
+        Ok(client)
+    }
+
+    /// Applies a fleet file.
+    #[track_caller]
+    pub fn apply_fleet(&self, text: &str) {
+        let file = self.folder.with_extension("fleet.toml");
+        std::fs::write(&file, text).unwrap();
+        let address = format!("127.0.0.1:{}", self.port);
+        let applied = cfgserver()
+            .args(["apply", "--yes", "--node", &address])
+            .arg(&file)
+            .output();
+        let (code, applied) = shown(&applied.unwrap());
+        assert_eq!(code, 0, "{applied}");
+    }
+
+    #[track_caller]
+    pub fn client(&self) -> Client {
+        self.connect()
+            .unwrap_or_else(|error| panic!("node {}: {error}", self.id))
+    }
+
+    /// One request on a connection of its own.
+    #[track_caller]
+    pub fn call(&self, words: &[&str]) -> Value {
+        self.client().call(words)
+    }
+
+    /// One request; `None` when there is no answer.
+    pub fn try_call(&self, words: &[&str]) -> Option<Value> {
+        self.connect().and_then(|mut client| client.try_call(words)).ok()
+    }
+
+    /// A line of the node's INFO; empty when it does not answer or has no such line.
+    pub fn info(&self, name: &str) -> String {
+        let Some(answer) = self.try_call(&["INFO", "everything"]) else {
+            return String::new();
+        };
+        let prefix = format!("{name}:");
+        let line = answer.text().lines().find_map(|line| line.strip_prefix(&prefix));
+        line.unwrap_or_default().to_owned()
+    }
+
+    /// The port that this node tells for a group; 0 when it knows none.
+    pub fn primary_of(&self, group: &str) -> u16 {
+        let answer = self.try_call(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", group]);
+        let port = answer.and_then(|answer| answer.items().get(1).map(|port| port.text().to_owned()));
+        port.and_then(|port| port.parse().ok()).unwrap_or(0)
+    }
+
+    pub fn is_running(&mut self) -> bool {
+        self.process.as_mut().is_some_and(|process| process.ended().is_none())
+    }
+
+    /// `kill -9`.
+    #[track_caller]
+    pub fn kill(&mut self) {
+        self.process.take().expect("it runs").kill();
+    }
+
+    /// SIGTERM; answers how it ended and how long that took.
+    #[track_caller]
+    pub fn terminate(&mut self) -> (ExitStatus, Duration) {
+        self.process.take().expect("it runs").terminate(SOON)
+    }
+
+    /// Waits for the process to end by itself.
+    #[track_caller]
+    pub fn wait_ended(&mut self, limit: Duration) -> ExitStatus {
+        let what = format!("node {} ends", self.id);
+        self.process.take().expect("it was started").wait(&what, limit)
+    }
+
+    pub fn freeze(&mut self) {
+        self.process.as_mut().expect("it runs").freeze();
+    }
+
+    pub fn thaw(&mut self) {
+        self.process.as_mut().expect("it runs").thaw();
+    }
+
+    /// Makes the running node abort when it comes to the stop point of that name.
+    pub fn stop_at(&self, point: &str) {
+        std::fs::write(&self.stop_file, point).unwrap();
+    }
+
+    pub fn disarm(&self) {
+        let _ = std::fs::remove_file(&self.stop_file);
+    }
+
+    /// Everything that the node logged, over all its starts.
+    pub fn log_text(&self) -> String {
+        std::fs::read_to_string(&self.log).unwrap_or_default()
+    }
+
+    /// The processor time that it has used.
+    pub fn cpu_seconds(&self) -> f64 {
+        let used = ["used_cpu_user", "used_cpu_sys"].map(|name| self.info(name).parse::<f64>().unwrap());
+        used.iter().sum()
+    }
+
+    /// Resident memory of the running process, in KiB.
+    pub fn memory_kib(&self) -> u64 {
+        let id = self.process.as_ref().expect("it runs").id();
+        let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+        line.trim().trim_end_matches(" kB").parse().unwrap()
+    }
+
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+}
+
+/// The binary under test, without settings from the environment of whoever runs the tests.
+pub fn cfgserver() -> Command {
+    without_settings(&program())
+}
+
+/// `CFGSERVER_TEST_PROGRAM` names another build, to measure with.
+pub fn program() -> String {
+    std::env::var("CFGSERVER_TEST_PROGRAM").unwrap_or_else(|_| {
+        // Cargo puts test binaries into `deps`, beside the program.
+        let test = std::env::current_exe().unwrap();
+        let folder = test.ancestors().nth(2).unwrap();
+        folder.join("cfgserver").to_str().unwrap().to_owned()
+    })
+}
+
+/// The exit code of a program, and everything that it printed.
+pub fn shown(output: &Output) -> (i32, String) {
+    let text = [output.stdout.as_slice(), &output.stderr].concat();
+    (output.status.code().unwrap(), String::from_utf8(text).unwrap())
+}
+
+fn without_settings(program: &str) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("CFGSERVER_") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
