@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cfgserver_api::view::{Clients, Knowledge};
 use cfgserver_failover::detection::{Tally, parse_info};
-use cfgserver_failover::planner::{Action, Memory, Scene, plan};
+use cfgserver_failover::planner::{Action, PlannerInput, PlannerState, plan};
 use cfgserver_model::{
     Address, Group, GroupId, GroupName, Instant, LinkState, MyId, Node, NodeId, Sighting, Sightings, Times, Timestamp,
     Verdict,
@@ -92,7 +92,7 @@ impl Fleet {
             apply(&mut state, &monitor(number));
             let group = state.group_named(&name(number)).unwrap().clone();
             seen.insert(group.id, sightings(&group, number));
-            let mut memory = Memory::new(NOW);
+            let mut memory = PlannerState::new(NOW);
             while let Some(command) = proposal(&state, group.id, &seen[&group.id], &mut memory) {
                 assert!(matches!(command, Command::Learn { .. }), "{command:?}");
                 apply(&mut state, &at(command));
@@ -110,9 +110,9 @@ fn proposal(
     state: &State,
     id: GroupId,
     sightings: &BTreeMap<Address, Sighting>,
-    memory: &mut Memory,
+    memory: &mut PlannerState,
 ) -> Option<Command> {
-    let scene = Scene {
+    let scene = PlannerInput {
         group: state.group(id)?,
         sightings,
         tally: &Tally::default(),

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use cfgserver_failover::detection::Tally;
-use cfgserver_failover::planner::{Memory, Scene, plan};
+use cfgserver_failover::planner::{PlannerInput, PlannerState, plan};
 use cfgserver_model::Times;
 use cfgserver_state::{State, apply};
 use criterion::{BatchSize, Criterion, Throughput};
@@ -21,7 +21,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     group.bench_function("10,000 healthy groups", |bencher| {
         bencher.iter(|| {
             for group in fleet.state.groups() {
-                let scene = Scene {
+                let scene = PlannerInput {
                     group,
                     sightings: &fleet.sightings[&group.id],
                     tally: &Tally::default(),
@@ -29,7 +29,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
                     node: 1,
                     times: Times::both(WALL),
                 };
-                let mut memory = Memory::new(NOW);
+                let mut memory = PlannerState::new(NOW);
                 memory.observe(&scene, NOW);
                 black_box(plan(&scene, &memory, NOW));
             }

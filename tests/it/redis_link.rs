@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{InstanceConnection as _, OrderConnection as _};
-use cfgserver_model::{Address, Facts, GroupConfig, MyId, OwnCluster, Role, RunId, Term};
+use cfgserver_model::{Address, GroupConfig, InstanceInfo, MyId, OwnCluster, Role, RunId, Term};
 use cfgserver_redis::{Answer, LeaderName, Link, LinkError, Order, OrderError, OrderLink, request};
 
 use crate::fake_redis::{Deed, FakeRedis, healthy, info};
@@ -34,7 +34,7 @@ async fn open(server: &Server) -> OrderLink {
 
 async fn give(link: &mut OrderLink, order: Order) -> Result<Option<Role>, OrderError> {
     let expected = link.facts().run_id.clone();
-    let facts = link.execute(&order, &expected, &|_: &Facts| true, SOON).await?;
+    let facts = link.execute(&order, &expected, &|_: &InstanceInfo| true, SOON).await?;
     Ok(facts.map(|facts| facts.role))
 }
 
@@ -205,7 +205,7 @@ async fn another_process_gets_no_order() {
     let mut link = open(&replica).await;
     let found = link.facts().run_id.clone();
     let refused = link
-        .execute(&Order::Promote, &RunId::new("other"), &|_: &Facts| true, SOON)
+        .execute(&Order::Promote, &RunId::new("other"), &|_: &InstanceInfo| true, SOON)
         .await;
     assert_eq!(refused, Err(OrderError::OtherProcess { found }));
     assert!(replica.says("role:slave").await);
@@ -220,11 +220,15 @@ async fn a_process_that_was_restarted_gets_no_order_over_the_old_link() {
     let mut link = open(&replica).await;
     let before = link.facts().run_id.clone();
     replica.restart().await;
-    let facts = link.execute(&Order::Promote, &before, &|_: &Facts| true, SOON).await;
+    let facts = link
+        .execute(&Order::Promote, &before, &|_: &InstanceInfo| true, SOON)
+        .await;
     let facts = facts.unwrap().unwrap();
     assert_ne!(facts.run_id, before, "the new process was only looked at");
     assert_eq!(facts.role, Role::Replica);
-    let refused = link.execute(&Order::Promote, &before, &|_: &Facts| true, SOON).await;
+    let refused = link
+        .execute(&Order::Promote, &before, &|_: &InstanceInfo| true, SOON)
+        .await;
     assert!(matches!(refused, Err(OrderError::OtherProcess { .. })), "{refused:?}");
     assert!(replica.says("role:slave").await);
 }
@@ -237,10 +241,12 @@ async fn the_fence_is_asked_right_before_each_write() {
     let (_primary, replica) = pair(&["rename-command CONFIG \"\""]).await;
     let mut link = open(&replica).await;
     let run_id = link.facts().run_id.clone();
-    let refused = link.execute(&Order::Promote, &run_id, &|_: &Facts| false, SOON).await;
+    let refused = link
+        .execute(&Order::Promote, &run_id, &|_: &InstanceInfo| false, SOON)
+        .await;
     assert_eq!(refused, Err(OrderError::LeaseLost));
     let asked = AtomicU32::new(0);
-    let once = |_: &Facts| asked.fetch_add(1, Ordering::Relaxed) == 0;
+    let once = |_: &InstanceInfo| asked.fetch_add(1, Ordering::Relaxed) == 0;
     let refused = link.execute(&Order::Promote, &run_id, &once, SOON).await;
     assert_eq!(
         refused,
@@ -432,7 +438,7 @@ async fn an_order_without_an_answer_times_out_and_the_link_is_not_used_again() {
     let expected = RunId::new("aa");
     for _ in 0..2 {
         let reply = link
-            .execute(&Order::Promote, &expected, &|_: &Facts| true, PATIENCE)
+            .execute(&Order::Promote, &expected, &|_: &InstanceInfo| true, PATIENCE)
             .await;
         assert_eq!(reply, Err(OrderError::Link(LinkError::TimedOut)));
     }

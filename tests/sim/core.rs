@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Facts, NodeId};
+use cfgserver_model::{Address, InstanceInfo, NodeId};
 use cfgserver_test_support::chance::Chance;
 
 use crate::event::{Event, Reached};
@@ -155,7 +155,7 @@ impl Core {
     }
 
     /// What a node reads of an instance.
-    pub(crate) fn facts_of(&mut self, server: Index) -> Arc<Facts> {
+    pub(crate) fn facts_of(&mut self, server: Index) -> Arc<InstanceInfo> {
         let facts = self.fleet.facts(server, self.now);
         if self.settings.check_plans {
             assert_eq!(

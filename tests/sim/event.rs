@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::{PingAnswer, VoteAck, VoteReport};
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
-use cfgserver_model::{Address, Facts, GroupId, NodeId, Term};
+use cfgserver_model::{Address, GroupId, InstanceInfo, NodeId, Term};
 use cfgserver_state::proxies::{ProxyNews, SeenProxy};
 
 use crate::clients::Step;
@@ -250,7 +250,7 @@ pub(crate) enum Event {
 #[derive(Debug)]
 pub(crate) enum ProbeAnswer {
     Ping(PingAnswer),
-    Info(Arc<Facts>),
+    Info(Arc<InstanceInfo>),
     /// The value of the setting `save`.
     SavePoints(&'static str),
 }

@@ -57,7 +57,7 @@ pub use document::{
 };
 pub use gathered::InstanceCounts;
 pub use group::{GroupStatus, InstanceRow, InstanceState, IsolatedPrimary, ServerRow};
-pub use groups::{GroupList, ListedGroup, Only, Shared};
+pub use groups::{GroupFilter, GroupList, ListedGroup, Only};
 pub use keepers::KEEPER;
 pub use load::{Load, LoadOf, LoadReport, Loads};
 pub use map::KnownMap;

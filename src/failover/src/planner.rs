@@ -12,7 +12,7 @@
 //! stage Reconfigure  reconfigure  the old primary first, then the other replicas, a few at a time -> end
 //! ```
 //!
-//! Pure, one group at a time: called twice without news it returns the same actions. The executor records in [`Memory`]
+//! Pure, one group at a time: called twice without news it returns the same actions. The executor records in [`PlannerState`]
 //! what was sent and what was replied. Not here: execution of actions (`node::leader`), and changes of the state
 //! (`state`).
 
@@ -21,17 +21,17 @@ mod after_restore;
 mod bridges;
 pub mod candidates;
 mod data;
-mod elsewhere;
 mod explain;
 mod first_primary;
+mod fleet_lookup;
 mod held_back;
 mod host_names;
+mod input;
 mod keepers;
 mod later_history;
 mod leader_handover;
 mod maintenance;
 mod manual_failover;
-mod memory;
 mod order;
 mod own_writes;
 mod plan_builder;
@@ -41,9 +41,9 @@ mod reinstate;
 mod repair;
 pub mod safety;
 mod same_process;
-mod scene;
 mod sources;
 pub mod stages;
+mod state;
 
 pub use candidates::hindrance::{Hindrance, hindrance};
 pub use candidates::leading::fault_beside;
@@ -54,12 +54,12 @@ pub use candidates::unfit::Unfit;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Instant, Stage};
 pub use data::missing_keys::{MissingKeys, has_dropped_keys, missing_keys};
-pub use elsewhere::Elsewhere;
 pub use explain::{Voices, explain};
+pub use fleet_lookup::FleetLookup;
 pub use held_back::{HeldBack, held_back};
 pub use host_names::{FoundHost, Holder};
+pub use input::PlannerInput;
 pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, unreachable};
-pub use memory::{LinkFault, Memory, OrderFault};
 pub use order::{Action, FailoverPlan, Order};
 pub use own_writes::{OwnWrites, Surplus, own_writes, surplus_of_replica};
 use plan_builder::PlanBuilder;
@@ -68,10 +68,10 @@ pub use safety::brake::held_until;
 pub use safety::order_guard::{Read, still_stands};
 pub use safety::promoted_abroad::is_promoted_abroad;
 pub use safety::sync_source::has_the_only_keys;
-pub use scene::Scene;
+pub use state::{LinkFault, OrderFault, PlannerState};
 
 /// Plans the next actions for the group of `scene`.
-pub fn plan(scene: &Scene<'_>, memory: &Memory, now: Instant) -> FailoverPlan {
+pub fn plan(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> FailoverPlan {
     let mut builder = PlanBuilder::new(scene, memory, now);
     host_names::plan(&mut builder);
     if builder.proposes() {
@@ -101,16 +101,16 @@ mod testing {
     use cfgserver_model::{Address, Group, GroupId, GroupName, RunId, Sighting, Times};
     use cfgserver_state::State;
 
-    use super::{Elsewhere, Scene};
+    use super::{FleetLookup, PlannerInput};
     use crate::detection::Tally;
 
     /// That group without sightings, votes or other groups, seen by node 1. Tests add what they need.
-    pub(super) fn scene() -> Scene<'static> {
+    pub(super) fn scene() -> PlannerInput<'static> {
         static SIGHTINGS: BTreeMap<Address, Sighting> = BTreeMap::new();
         static GROUP: LazyLock<Group> = LazyLock::new(group);
         static TALLY: LazyLock<Tally> = LazyLock::new(Tally::default);
         static ELSEWHERE: LazyLock<State> = LazyLock::new(State::default);
-        Scene {
+        PlannerInput {
             group: &GROUP,
             sightings: &SIGHTINGS,
             tally: &TALLY,
@@ -123,7 +123,7 @@ mod testing {
     /// Another group with one address, one run id and one replication id.
     pub(super) struct OtherGroup;
 
-    impl Elsewhere for OtherGroup {
+    impl FleetLookup for OtherGroup {
         fn address(&self, _: GroupId, address: Address) -> Option<GroupName> {
             (address == ADDRESSES[2]).then(|| GroupName::new("other").unwrap())
         }

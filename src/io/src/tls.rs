@@ -77,9 +77,9 @@ pub enum TlsCheck {
 /// Certificates, keys and trusted CAs. They follow their files, so new connections use the current ones. Cheap to clone;
 /// the default has no files.
 #[derive(Clone, Default)]
-pub struct Tls(Option<Arc<Shared>>);
+pub struct Tls(Option<Arc<TlsState>>);
 
-struct Shared {
+struct TlsState {
     files: TlsFiles,
     loaded: ArcSwapOption<Loaded>,
     /// The files as they were when they were loaded.
@@ -90,7 +90,7 @@ impl Tls {
     pub fn load(files: TlsFiles) -> Result<Self, TlsFileError> {
         let stamps = reload::stamps(&files);
         let loaded = Loaded::read(&files)?;
-        Ok(Self(Some(Arc::new(Shared {
+        Ok(Self(Some(Arc::new(TlsState {
             files,
             loaded: ArcSwapOption::from_pointee(loaded),
             stamps: std::sync::Mutex::new(stamps),

@@ -23,6 +23,6 @@ pub use login::{Identity, Login, Proof};
 pub use name::{InvalidUserName, UserName};
 pub use password::PasswordHash;
 pub use rule::{AnyVersion, CommandKind, Rule, RuleFault, Unmatched, Vocabulary, merge};
-pub use selector::{Facts, KeyAccess, KeyPattern, Patterns, Selector, Subject};
+pub use selector::{CommandSpec, KeyAccess, KeyPattern, Patterns, Selector, Subject};
 pub use user::{Payload, User};
 pub use users::{AclRefusal, Users};

@@ -1,6 +1,6 @@
 //! Replicas that copy another replica: the bridge of their region.
 
-use crate::{Address, Facts, Group, HostName, Role};
+use crate::{Address, Group, HostName, InstanceInfo, Role};
 
 impl Group {
     /// The replica that a member is to copy instead of the primary: the bridge of its region. `region_of` is empty for an address
@@ -21,39 +21,39 @@ impl Group {
     }
 
     /// The member that a replica follows, if that is another replica.
-    pub fn followed_replica(&self, facts: &Facts) -> Option<Address> {
+    pub fn followed_replica(&self, facts: &InstanceInfo) -> Option<Address> {
         let named = || self.member_named(&HostName::new(&facts.primary_host).ok()?, facts.primary_port);
         let followed = facts.primary.or_else(named).filter(|_| facts.role == Role::Replica)?;
         (followed != self.primary && self.members.contains_key(&followed)).then_some(followed)
     }
 
     /// The bridge that a replica follows.
-    pub fn followed_bridge(&self, facts: &Facts) -> Option<Address> {
+    pub fn followed_bridge(&self, facts: &InstanceInfo) -> Option<Address> {
         self.followed_replica(facts)
             .filter(|followed| self.bridges.contains(followed))
     }
 
     /// Whether a replica is told to copy the keeper, linked or not.
-    pub fn follows_keeper(&self, facts: &Facts) -> bool {
+    pub fn follows_keeper(&self, facts: &InstanceInfo) -> bool {
         facts.role == Role::Replica && self.keeper.is_some_and(|keeper| facts.is_set_to_follow(keeper))
     }
 
     /// The address that a replica is told to copy, if neither a member nor the present keeper has it. A keeper that has left may.
-    pub fn source_outside(&self, facts: &Facts) -> Option<Address> {
+    pub fn source_outside(&self, facts: &InstanceInfo) -> Option<Address> {
         let is_present = |followed| self.has_address(followed) || self.keeper == Some(followed);
         facts.primary.filter(|followed| !is_present(*followed))
     }
 
     /// Whether a replica gets what the primary writes, itself or through a bridge. `facts_of` has the last INFO of each member.
-    pub fn is_linked<'a>(&self, facts: &Facts, facts_of: impl Fn(Address) -> Option<&'a Facts>) -> bool {
+    pub fn is_linked<'a>(&self, facts: &InstanceInfo, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> bool {
         let bridge = self.followed_bridge(facts).and_then(facts_of);
         facts.primary_link_up && bridge.is_none_or(|bridge| !bridge.is_cut_off())
     }
 
     /// How many bytes a replica lacks, by what the primary knows of it, or of its bridge: numbers from one reply belong together.
-    pub fn behind<'a>(&self, address: Address, facts_of: impl Fn(Address) -> Option<&'a Facts>) -> Option<u64> {
+    pub fn behind<'a>(&self, address: Address, facts_of: impl Fn(Address) -> Option<&'a InstanceInfo>) -> Option<u64> {
         let primary = facts_of(self.primary)?;
-        let to = |source: &Facts, replica| {
+        let to = |source: &InstanceInfo, replica| {
             let has = self.acknowledged(source, replica)?;
             Some(source.primary_offset.saturating_sub(has))
         };
@@ -64,7 +64,7 @@ impl Group {
     }
 }
 
-impl Facts {
+impl InstanceInfo {
     /// Whether it receives a full copy, or loads one.
     pub fn is_copying(&self) -> bool {
         self.sync_in_progress || self.loading

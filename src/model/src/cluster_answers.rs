@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Address, Age, ClusterNodeId, Facts, Instant, Slots};
+use super::{Address, Age, ClusterNodeId, InstanceInfo, Instant, Slots};
 
 /// Everything that was read from a node at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeAnswers {
     pub at: Instant,
-    pub facts: Arc<Facts>,
+    pub facts: Arc<InstanceInfo>,
     pub info: ClusterInfo,
     pub view: ClusterView,
     pub settings: ClusterSettings,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Address, Age, ClusterNodeId, Facts, Instant, NodeAnswers, NotableSlots, Role, ShardNumber, Slots};
+use super::{Address, Age, ClusterNodeId, InstanceInfo, Instant, NodeAnswers, NotableSlots, Role, ShardNumber, Slots};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterPicture {
@@ -78,7 +78,7 @@ impl PictureNode {
         self.last.as_deref().filter(|_| self.is_up())
     }
 
-    pub fn facts(&self) -> Option<&Facts> {
+    pub fn facts(&self) -> Option<&InstanceInfo> {
         self.answers().map(|answers| answers.facts.as_ref())
     }
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Address, Age, By, Epoch, Facts, GroupConfig, GroupId, GroupName, GroupOwn, HostName, Lineage, LostWrites,
-    NamedReplica, Naming, Place, PrimaryWish, Quarantine, ReadOverride, ReplicaLine, Revision, Role, RunId, Switch,
-    Timestamp, VoteKey,
+    Address, Age, By, Endpoint, Epoch, GroupConfig, GroupId, GroupName, GroupOwn, HostName, InstanceInfo, Lineage,
+    LostWrites, NamedReplica, Naming, PrimaryWish, Quarantine, ReadOverride, ReplicaLine, Revision, Role, RunId,
+    Switch, Timestamp, VoteKey,
 };
 
 /// One monitored name with its replicated state.
@@ -156,7 +156,7 @@ pub enum OldCopy {
 
 impl Member {
     /// Whether another process than that on record is at its address.
-    pub fn was_restarted(&self, facts: &Facts) -> bool {
+    pub fn was_restarted(&self, facts: &InstanceInfo) -> bool {
         self.run_id.as_ref().is_some_and(|known| *known != facts.run_id)
     }
 
@@ -340,7 +340,7 @@ impl Group {
     }
 
     /// The offset up to which a primary knows that a replica has its data.
-    pub fn acknowledged(&self, primary: &Facts, replica: Address) -> Option<u64> {
+    pub fn acknowledged(&self, primary: &InstanceInfo, replica: Address) -> Option<u64> {
         let by_address = primary.replicas.iter().find(|line| line.address == replica);
         let is_named = |line: &&NamedReplica| self.member_named(&line.host, line.port) == Some(replica);
         let by_name = || primary.named_replicas.iter().find(is_named).map(|line| line.offset);
@@ -386,7 +386,7 @@ impl Group {
 
     /// The facts with host names and further addresses of members replaced by the addresses at which these count; `None` when
     /// there is nothing to replace.
-    pub fn with_names_found(&self, facts: &Facts) -> Option<Facts> {
+    pub fn with_names_found(&self, facts: &InstanceInfo) -> Option<InstanceInfo> {
         if self.hosts.is_empty() && self.other_addresses.is_empty() && self.keeper.is_none() {
             return None;
         }
@@ -424,7 +424,7 @@ impl Group {
 
     /// Adds a `slaveN:` line under the address at which the replica counts. A primary lists a replica twice while it has not
     /// noticed that the former connection is gone.
-    fn add_line(&self, facts: &mut Facts, line: ReplicaLine) {
+    fn add_line(&self, facts: &mut InstanceInfo, line: ReplicaLine) {
         let address = self.counted_at(line.address);
         match facts.replicas.iter_mut().find(|known| known.address == address) {
             Some(known) => known.offset = known.offset.max(line.offset),
@@ -449,21 +449,21 @@ impl Group {
     }
 
     /// The place of a member as clients get it.
-    pub fn place(&self, address: Address, naming: Naming) -> Place {
+    pub fn place(&self, address: Address, naming: Naming) -> Endpoint {
         let host = match naming {
             Naming::Addresses => None,
             Naming::Names => self.hosts.get(&address).cloned(),
         };
-        Place { address, host }
+        Endpoint { address, host }
     }
 
-    pub fn primary_place(&self, naming: Naming) -> Place {
+    pub fn primary_place(&self, naming: Naming) -> Endpoint {
         self.place(self.primary, naming)
     }
 
     /// The place of the primary as clients got it at `revision`; `None` if the group did not exist then. Before the
     /// remembered switches it is the oldest remembered one.
-    pub fn primary_place_at(&self, revision: Revision, naming: Naming) -> Option<Place> {
+    pub fn primary_place_at(&self, revision: Revision, naming: Naming) -> Option<Endpoint> {
         if revision < self.created {
             return None;
         }
@@ -471,7 +471,7 @@ impl Group {
         Some(match (later, naming) {
             (None, _) => self.primary_place(naming),
             (Some(later), Naming::Addresses) => later.from.into(),
-            (Some(later), Naming::Names) => Place {
+            (Some(later), Naming::Names) => Endpoint {
                 address: later.from,
                 host: later.from_host.clone(),
             },

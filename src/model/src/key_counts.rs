@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::{Age, Facts, Instant};
+use crate::{Age, InstanceInfo, Instant};
 
 /// Places that are kept, the last ones.
 const PLACES_MAX: usize = 8;
@@ -30,12 +30,12 @@ pub struct KeyCounts {
 
 impl KeyCount {
     /// What an INFO shows; `None` while the data is incomplete, or has no place in a stream.
-    pub fn of(facts: &Facts) -> Option<Self> {
-        (!facts.is_copying() && facts.offset() > Facts::NO_OFFSET).then(|| Self::shown(facts))
+    pub fn of(facts: &InstanceInfo) -> Option<Self> {
+        (!facts.is_copying() && facts.offset() > InstanceInfo::NO_OFFSET).then(|| Self::shown(facts))
     }
 
     /// The numbers of an INFO, whether or not they can be compared.
-    pub fn shown(facts: &Facts) -> Self {
+    pub fn shown(facts: &InstanceInfo) -> Self {
         Self {
             offset: facts.offset(),
             keys: facts.keys,
@@ -47,7 +47,7 @@ impl KeyCount {
 
 impl KeyCounts {
     /// Whether an INFO shows something to [note](Self::note).
-    pub fn lacks(&self, facts: &Facts, now: Instant) -> bool {
+    pub fn lacks(&self, facts: &InstanceInfo, now: Instant) -> bool {
         let replid = facts.lineage.as_ref().map(|lineage| &lineage.replid);
         let Some(count) = KeyCount::of(facts).filter(|_| replid.is_some()) else {
             return false;
@@ -58,7 +58,7 @@ impl KeyCounts {
 
     /// Adds what an INFO shows, and returns the counts of another stream that it had before. A place that is known has its last
     /// count: after the end of a stream nothing older is forgotten.
-    pub fn note(&mut self, facts: &Facts, now: Instant) -> Option<Self> {
+    pub fn note(&mut self, facts: &InstanceInfo, now: Instant) -> Option<Self> {
         let lineage = facts.lineage.as_ref()?;
         let count = KeyCount::of(facts)?;
         let mut former = None;

@@ -39,6 +39,7 @@ mod cluster_answers;
 mod cluster_picture;
 mod complaints;
 mod drain;
+mod endpoint;
 mod event;
 mod group;
 mod group_config;
@@ -57,7 +58,6 @@ mod node;
 mod own_settings;
 mod password;
 mod permission;
-mod place;
 mod planned_work;
 mod primary_wish;
 mod quarantine;
@@ -92,6 +92,7 @@ pub use cluster_answers::{
 pub use cluster_picture::{ClusterPicture, PictureNode, Presence, Shard};
 pub use complaints::Complaints;
 pub use drain::{Drain, DrainStage, TakenPrimary};
+pub use endpoint::{Endpoint, Naming};
 pub use event::{Event, EventKind, InstanceRef};
 pub use group::{
     Abort, Failover, FailoverKind, Fault, Group, Identity, Member, Mode, Monitored, OldCopy, Outage, ReconfStep, Stage,
@@ -113,7 +114,6 @@ pub use node::{Node, NodeRole};
 pub use own_settings::{GroupOwn, OwnSettings};
 pub use password::Password;
 pub use permission::{Permission, Reception};
-pub use place::{Naming, Place};
 pub use planned_work::PlannedWork;
 pub use primary_wish::PrimaryWish;
 pub use quarantine::{Quarantine, QuarantineKind};
@@ -125,7 +125,8 @@ pub use redis_cluster::{
 pub use region::{FailoverRegion, ReplicasListed, Takeover};
 pub use server_release::{AtomicWay, ServerRelease};
 pub use sighting::{
-    Copied, Facts, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting, Verdict, VoteKey,
+    Copied, InstanceInfo, LinkState, MemorySizes, NamedReplica, ReplicaLine, RequestCounts, Role, Sighting, Verdict,
+    VoteKey,
 };
 pub use sightings::{Sightings, Work, sightings_of};
 pub use slot_sizes::{NotableSlots, SlotSize, SlotSizes};

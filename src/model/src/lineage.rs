@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Facts, Group};
+use crate::{Group, InstanceInfo};
 
 /// The pair of replication ids of an instance. It identifies the data set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ impl Group {
     }
 
     /// Whether the data of an instance descends from a timeline that the primary is on, or was.
-    pub fn has_history_of(&self, facts: &Facts) -> bool {
+    pub fn has_history_of(&self, facts: &InstanceInfo) -> bool {
         let present = self.primary_lineage().into_iter().flat_map(Lineage::ids);
         let left = self
             .switches

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Address, Facts, NodeId, Revision, RunId, Timestamp};
+use crate::{Address, InstanceInfo, NodeId, Revision, RunId, Timestamp};
 
 /// Where two histories part: a new primary goes on under another replication id than the former one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ pub struct LossCount {
 
 impl Fork {
     /// Where a primary has left the history of its predecessor.
-    pub fn of(facts: &Facts) -> Option<Self> {
+    pub fn of(facts: &InstanceInfo) -> Option<Self> {
         let replid = facts.lineage.as_ref()?.replid2.clone()?;
         let first = facts.second_offset;
         (first > 0).then_some(Self { replid, first })

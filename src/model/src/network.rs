@@ -1,17 +1,14 @@
 //! Networks in CIDR notation.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
 
-/// The addresses that begin with the same bits.
+use ipnet::IpNet;
+
+/// An IP network in CIDR notation. An IPv4-mapped one is kept as IPv4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
-    /// The first address; an IPv4-mapped one is kept as IPv4.
-    first: IpAddr,
-    /// How many bits all addresses share.
-    prefix: u32,
-}
+pub struct Network(IpNet);
 
 /// A list of networks: `10.0.0.0/8,192.0.2.1,fd00::/8`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,14 +32,14 @@ pub enum NetworkError {
 impl Network {
     /// Whether the network has this address, which is in its canonical form.
     pub fn contains(&self, address: IpAddr) -> bool {
-        address.is_ipv4() == self.first.is_ipv4() && first_of(address, self.prefix) == self.first
+        self.0.contains(&address)
     }
 
     /// Its first address, and how many bits all addresses share; `None` for IPv6.
     pub fn ipv4(&self) -> Option<(Ipv4Addr, u32)> {
-        match self.first {
-            IpAddr::V4(first) => Some((first, self.prefix)),
-            IpAddr::V6(_) => None,
+        match self.0 {
+            IpNet::V4(network) => Some((network.addr(), network.prefix_len().into())),
+            IpNet::V6(_) => None,
         }
     }
 }
@@ -55,22 +52,8 @@ impl Networks {
     }
 }
 
-fn bits(address: IpAddr) -> u32 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
-
-/// The address with all bits behind the prefix cleared.
-fn first_of(address: IpAddr, prefix: u32) -> IpAddr {
-    match address {
-        IpAddr::V4(address) => {
-            let mask = u32::MAX.checked_shl(32 - prefix).unwrap_or(0);
-            Ipv4Addr::from_bits(address.to_bits() & mask).into()
-        }
-        IpAddr::V6(address) => {
-            let mask = u128::MAX.checked_shl(128 - prefix).unwrap_or(0);
-            Ipv6Addr::from_bits(address.to_bits() & mask).into()
-        }
-    }
+fn bits(address: IpAddr) -> u8 {
+    IpNet::from(address).max_prefix_len()
 }
 
 impl FromStr for Network {
@@ -85,7 +68,7 @@ impl FromStr for Network {
         let given: IpAddr = address.parse().map_err(|_| wrong())?;
         let prefix = match prefix {
             Some(digits) if digits.bytes().all(|digit| digit.is_ascii_digit()) => {
-                digits.parse::<u32>().map_err(|_| wrong())?
+                digits.parse::<u8>().map_err(|_| wrong())?
             }
             Some(_) => return Err(wrong()),
             None => bits(given),
@@ -93,15 +76,9 @@ impl FromStr for Network {
         let address = given.to_canonical();
         // A mapped network has the 96 bits before the IPv4 address in its prefix.
         let mapped_bits = bits(given) - bits(address);
-        let prefix = Some(prefix).filter(|prefix| *prefix <= bits(given));
-        let prefix = prefix
-            .and_then(|prefix| prefix.checked_sub(mapped_bits))
-            .ok_or_else(wrong)?;
-        let network = Self {
-            first: first_of(address, prefix),
-            prefix,
-        };
-        if network.first == address {
+        let prefix = prefix.checked_sub(mapped_bits).ok_or_else(wrong)?;
+        let network = Self(IpNet::new(address, prefix).map_err(|_| wrong())?.trunc());
+        if network.0.addr() == address {
             Ok(network)
         } else {
             Err(NetworkError::NotFirst {
@@ -114,10 +91,10 @@ impl FromStr for Network {
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.prefix == bits(self.first) {
-            write!(f, "{}", self.first)
+        if self.0.prefix_len() == self.0.max_prefix_len() {
+            write!(f, "{}", self.0.addr())
         } else {
-            write!(f, "{}/{}", self.first, self.prefix)
+            write!(f, "{}", self.0)
         }
     }
 }

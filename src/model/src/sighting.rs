@@ -60,9 +60,9 @@ pub struct NamedReplica {
     pub offset: u64,
 }
 
-/// The facts of an INFO reply that cfgserver uses.
+/// The fields of an instance's `INFO` reply that cfgserver uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct InstanceInfo {
     /// `run_id`.
     pub run_id: RunId,
     /// `redis_version` or `valkey_version`.
@@ -198,7 +198,7 @@ impl Copied {
     }
 }
 
-impl Facts {
+impl InstanceInfo {
     /// What an old primary follows, with port 0, from when it steps down until its successor is promoted: nothing.
     pub const NO_PRIMARY: &str = "0.0.0.0";
 
@@ -288,7 +288,7 @@ pub struct Sighting {
     /// Time of the last reply of any kind; the start of probing before the first.
     pub reply_at: Instant,
     /// Last INFO, parsed.
-    pub facts: Option<Arc<Facts>>,
+    pub facts: Option<Arc<InstanceInfo>>,
     /// When that INFO arrived.
     pub facts_at: Option<Instant>,
     /// What it had written at earlier moments, if it is a primary.

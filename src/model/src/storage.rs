@@ -1,6 +1,6 @@
 //! What an instance keeps on disk, and what its process found there at startup.
 
-use crate::{Facts, Sighting};
+use crate::{InstanceInfo, Sighting};
 
 /// How many keys an instance loaded last, as far as its version shows that. For a master these are the keys that it started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Aof {
     InUse,
 }
 
-impl Facts {
+impl InstanceInfo {
     /// Whether the process is known to have loaded no keys.
     pub fn loaded_nothing(&self) -> bool {
         self.loaded == Loaded::Snapshot(0) || self.aof == Aof::Created

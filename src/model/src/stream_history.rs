@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::{Age, Facts, Instant, KeyCount, KeyCounts, Role};
+use crate::{Age, InstanceInfo, Instant, KeyCount, KeyCounts, Role};
 
 /// Moments that are kept: the longer ago, the further apart.
 const MOMENTS_MAX: usize = 64;
@@ -29,7 +29,7 @@ struct Stream {
 
 impl StreamHistory {
     /// Whether an INFO shows something to [note](Self::note).
-    pub fn lacks(&self, facts: &Facts, now: Instant) -> bool {
+    pub fn lacks(&self, facts: &InstanceInfo, now: Instant) -> bool {
         if self.counts.lacks(facts, now) {
             return true;
         }
@@ -40,7 +40,7 @@ impl StreamHistory {
     }
 
     /// Adds what an INFO shows.
-    pub fn note(&mut self, facts: &Facts, now: Instant) {
+    pub fn note(&mut self, facts: &InstanceInfo, now: Instant) {
         self.count_keys(facts, now);
         let Some(lineage) = facts.lineage.as_ref().filter(|_| facts.role == Role::Primary) else {
             (self.present, self.former) = Default::default();
@@ -59,7 +59,7 @@ impl StreamHistory {
         }
     }
 
-    fn count_keys(&mut self, facts: &Facts, now: Instant) {
+    fn count_keys(&mut self, facts: &InstanceInfo, now: Instant) {
         if self.counts.lacks(facts, now)
             && let Some(former) = self.counts.note(facts, now)
         {

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use crate::{
-    Address, Aof, Copied, Facts, Group, GroupConfig, GroupId, GroupName, GroupOwn, Instant, Lineage, LinkState, Loaded,
-    Member, MemorySizes, Monitored, RequestCounts, Role, RunId, ServerRelease, Sighting, Verdict,
+    Address, Aof, Copied, Group, GroupConfig, GroupId, GroupName, GroupOwn, InstanceInfo, Instant, Lineage, LinkState,
+    Loaded, Member, MemorySizes, Monitored, RequestCounts, Role, RunId, ServerRelease, Sighting, Verdict,
 };
 
 /// A primary and its replicas.
@@ -79,7 +79,7 @@ pub fn group() -> Group {
 }
 
 /// An instance that has just answered.
-pub fn seen_up(facts: Facts, now: Instant) -> Sighting {
+pub fn seen_up(facts: InstanceInfo, now: Instant) -> Sighting {
     Sighting {
         verdict: Verdict::Up,
         link: LinkState::Connected,
@@ -92,9 +92,9 @@ pub fn seen_up(facts: Facts, now: Instant) -> Sighting {
 }
 
 /// INFO of a healthy instance.
-pub fn facts(run_id: &str, role: Role) -> Facts {
+pub fn facts(run_id: &str, role: Role) -> InstanceInfo {
     let primary = (role == Role::Replica).then_some(ADDRESSES[0]);
-    Facts {
+    InstanceInfo {
         run_id: RunId::new(run_id),
         release: ServerRelease::redis("7.0.15"),
         role,

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{Facts, Fork, Group, Lineage, Role};
+use crate::{Fork, Group, InstanceInfo, Lineage, Role};
 
 /// The end of a data set: the last byte that it has of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum Relation {
 #[derive(Clone, Debug, Default)]
 pub struct Timelines(BTreeMap<Arc<str>, Position>);
 
-impl Facts {
+impl InstanceInfo {
     /// The offset that Redis reports for a replica without a position: it never synced, loaded an append-only file, or began a
     /// full sync. Before Redis 4 it may also be 0.
     pub const NO_OFFSET: u64 = 1;
@@ -80,7 +80,7 @@ impl Fork {
 
 impl Timelines {
     /// The forks in the record of a group, and those that these instances report.
-    pub fn of<'a>(group: &Group, instances: impl IntoIterator<Item = &'a Facts>) -> Self {
+    pub fn of<'a>(group: &Group, instances: impl IntoIterator<Item = &'a InstanceInfo>) -> Self {
         let mut timelines = Self::default();
         if let Some(Lineage { replid, replid2 }) = group.primary_lineage() {
             let mut forks = group.switches.iter().rev().filter_map(|switch| switch.fork.as_ref());

@@ -38,10 +38,10 @@ const BATCHES_MAX: usize = 8 << 20;
 /// Publishes states and events. A subscription whose queue is full is closed and counted: a subscriber can lose its
 /// connection, but never a single event. If all queues together are full, the longest ones are closed.
 pub struct Hub {
-    shared: Arc<Shared>,
+    shared: Arc<HubState>,
 }
 
-struct Shared {
+struct HubState {
     board: Arc<Board>,
     queue_bytes_max: usize,
     /// See [`BATCHES_MAX`].
@@ -73,7 +73,7 @@ impl Hub {
 
     fn with_bounds(board: Arc<Board>, queue_bytes_max: usize, batches_max: usize) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(HubState {
                 board,
                 queue_bytes_max,
                 batches_max,
@@ -153,7 +153,7 @@ impl Hub {
     }
 }
 
-impl Shared {
+impl HubState {
     fn lock(&self) -> MutexGuard<'_, Queues> {
         lock(&self.queues)
     }
@@ -232,7 +232,7 @@ pub struct Subscription {
     id: SubscriptionId,
     queue: Arc<Queue>,
     wanted: Wanted,
-    shared: Arc<Shared>,
+    shared: Arc<HubState>,
 }
 
 impl Subscription {

@@ -75,7 +75,7 @@ pub struct LeaderParts {
 pub struct LeaderService;
 
 /// What the service and its desk share.
-struct Shared {
+struct LeaderState {
     board: Arc<Board>,
     proposals: Arc<dyn Proposals>,
     links: Arc<dyn OrderLinks>,
@@ -90,7 +90,7 @@ struct Shared {
     orders: AtomicUsize,
 }
 
-impl Shared {
+impl LeaderState {
     fn now(&self) -> Instant {
         self.clock.now()
     }
@@ -109,7 +109,7 @@ impl Shared {
 impl LeaderService {
     /// Starts the service. What it gives back answers the requests that only a leader can carry out.
     pub fn start(parts: LeaderParts) -> Arc<dyn LeaderApi> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(LeaderState {
             board: parts.board,
             proposals: parts.proposals,
             links: parts.links,
@@ -161,7 +161,7 @@ impl LeaderService {
 }
 
 /// Leads whenever this node does.
-async fn serve(shared: Arc<Shared>, mut asked: mpsc::Receiver<OperatorRequest>) {
+async fn serve(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<OperatorRequest>) {
     let mut leadership = shared.proposals.leadership();
     loop {
         let leading = *leadership.borrow_and_update();

@@ -68,13 +68,13 @@ pub struct ProbeParts {
 
 #[derive(Clone)]
 pub struct Probe {
-    shared: Arc<Shared>,
+    shared: Arc<ProbeState>,
 }
 
 /// Thousands of answers come one by one, a few microseconds apart: this long they are let come.
 const DOZE: Duration = Duration::from_millis(1);
 
-struct Shared {
+struct ProbeState {
     /// One thread for all probes: requests that are due together are sent before the first answer is read, and no client of
     /// this node delays them. It lives as long as the tasks on it.
     runtime: Runtime,
@@ -94,7 +94,7 @@ struct Shared {
     actions: Mutex<Vec<Action>>,
 }
 
-impl Shared {
+impl ProbeState {
     /// Names the connections after the node and its cluster, as that is now.
     fn name_links(&self, state: &State) {
         let name = state.own_cluster().side.probe_name(&self.my_id);
@@ -126,7 +126,7 @@ impl Probe {
     /// # Errors
     /// The system has no more threads or descriptors.
     pub fn start(parts: ProbeParts) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ProbeState {
             runtime: Runtime::start_batching("cfgserver-probe", DOZE)?,
             link_name: Mutex::new((
                 0,

@@ -145,7 +145,7 @@ impl Default for ServerOptions {
     }
 }
 
-struct Shared {
+struct ServerState {
     board: Arc<Board>,
     hub: Arc<Hub>,
     writes: Arc<dyn Writes>,
@@ -175,7 +175,7 @@ struct Shared {
     disk: Disk,
 }
 
-impl Shared {
+impl ServerState {
     /// The status and the state of this node. A node that is ready has published the state that made it so: the status is
     /// loaded first.
     fn present(&self) -> (Arc<NodeStatus>, Arc<State>) {
@@ -201,7 +201,7 @@ impl Shared {
 }
 
 pub struct Server {
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     addresses: Vec<SocketAddr>,
 }
 
@@ -214,7 +214,7 @@ impl Server {
         let listeners: Vec<_> = listeners.chain(http).collect();
         let addresses = listeners.iter().map(|(listener, _)| listener.local_addr());
         let addresses = addresses.collect::<io::Result<_>>()?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ServerState {
             disk: Disk(parts.board.clone()),
             board: parts.board,
             hub: parts.hub,

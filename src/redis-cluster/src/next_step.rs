@@ -15,7 +15,8 @@
 use std::fmt;
 
 use cfgserver_model::{
-    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, Facts, Loaded, NodeAnswers, PromotionKind, Role, RunId, Slots,
+    Address, Age, AtomicWay, ClusterNodeId, ClusterWork, InstanceInfo, Loaded, NodeAnswers, PromotionKind, Role, RunId,
+    Slots,
 };
 
 use super::{ClusterScene, SlotJob, primary, recovery, replace, slots};
@@ -148,7 +149,7 @@ impl OrderKind {
     }
 
     /// Whether the process is still as the order needs it, by the INFO on the connection that carries the order.
-    pub fn fits(&self, facts: &Facts) -> bool {
+    pub fn fits(&self, facts: &InstanceInfo) -> bool {
         let is_replica = facts.role == Role::Replica;
         facts.cluster_enabled
             && match self {

@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::parse_info;
 use cfgserver_model::{
-    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, ClusterSettings, ClusterView, ClusterWork, Facts,
-    Failing, GroupId, Instant, KnownNode, NodeAnswers, NodeLine, PlannedWork, RedisCluster, RedisClusterConfig,
+    Address, Age, ClusterInfo, ClusterNodeId, ClusterPicture, ClusterSettings, ClusterView, ClusterWork, Failing,
+    GroupId, InstanceInfo, Instant, KnownNode, NodeAnswers, NodeLine, PlannedWork, RedisCluster, RedisClusterConfig,
     RedisClusterName, ReplaceAfter, Role, Sighting, Sightings, SlotMark, Slots, Times, Timestamp,
 };
 use cfgserver_state::{
@@ -272,7 +272,7 @@ impl Bench {
         &mut self.answers.get_mut(&node).unwrap().1
     }
 
-    pub fn facts(&mut self, node: u8) -> &mut Facts {
+    pub fn facts(&mut self, node: u8) -> &mut InstanceInfo {
         Arc::make_mut(&mut self.answers(node).facts)
     }
 

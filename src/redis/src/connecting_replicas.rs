@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::resp::ClientLine;
-use cfgserver_model::{Facts, Role};
+use cfgserver_model::{InstanceInfo, Role};
 
 use crate::link::request;
 use crate::{Answer, Link, LinkError};
@@ -18,7 +18,7 @@ const LOOKS_MAX: usize = 20;
 
 /// Whether replicas may be connecting to an instance with this INFO when the order disconnects its clients: it closed their
 /// connections when it became a replica itself, and they connect again at once and then each second.
-pub(super) fn may_hit_replicas(order: &Order, facts: &Facts) -> bool {
+pub(super) fn may_hit_replicas(order: &Order, facts: &InstanceInfo) -> bool {
     let disconnects = matches!(
         order,
         Order::Follow {

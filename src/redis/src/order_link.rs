@@ -10,7 +10,7 @@ use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, OrderConnection, Request};
 use cfgserver_leader::leadership::Others;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Facts, OwnCluster, Role, RunId};
+use cfgserver_model::{InstanceInfo, OwnCluster, Role, RunId};
 use futures_util::future::BoxFuture;
 use tracing::warn;
 
@@ -30,7 +30,7 @@ pub struct OrderLink {
     borrowed: bool,
     /// When the instance became a replica, at most one other followed it: the candidate.
     was_followed_by_one: bool,
-    facts: Facts,
+    facts: InstanceInfo,
 }
 
 impl OrderLink {
@@ -141,7 +141,7 @@ impl OrderLink {
         })
     }
 
-    async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<Facts>, OrderError> {
+    async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<InstanceInfo>, OrderError> {
         let may_hit_replicas = may_hit_replicas(order, &self.facts) && !self.was_followed_by_one;
         if may_hit_replicas && self.facts.clients < MANY_CLIENTS {
             wait_for_replicas(&mut self.link).await?;
@@ -183,7 +183,7 @@ impl OrderLink {
 
     /// Finds out whether an order was carried out whose connection was closed before the reply. CLIENT KILL in the
     /// order may have closed it, or the connection was closed before the order arrived.
-    async fn check_after_close(&mut self, order: &Order, error: LinkError) -> Result<Option<Facts>, OrderError> {
+    async fn check_after_close(&mut self, order: &Order, error: LinkError) -> Result<Option<InstanceInfo>, OrderError> {
         if error != LinkError::Closed {
             return Err(error.into());
         }
@@ -198,7 +198,7 @@ impl OrderLink {
 }
 
 impl InstanceConnection for OrderLink {
-    fn facts(&self) -> &Facts {
+    fn facts(&self) -> &InstanceInfo {
         &self.facts
     }
 
@@ -217,7 +217,7 @@ impl OrderConnection for OrderLink {
         self.borrowed
     }
 
-    fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<Facts, OrderError>> {
+    fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {
         Box::pin(async move {
             let mut answers: VecDeque<Answer> = self.link.call(&[request(["INFO"])], limit).await?.into();
             self.facts = facts(answers.pop_back())?;
@@ -233,7 +233,7 @@ impl OrderConnection for OrderLink {
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Option<Facts>, OrderError>> {
+    ) -> BoxFuture<'a, Result<Option<InstanceInfo>, OrderError>> {
         Box::pin(async move {
             if self.facts.run_id != *expected {
                 let found = self.facts.run_id.clone();
@@ -252,7 +252,7 @@ impl OrderConnection for OrderLink {
 /// Sends requests, if `may_write` allows it with the last INFO of the connection.
 pub(super) async fn send(
     link: &mut Link,
-    facts: &Facts,
+    facts: &InstanceInfo,
     requests: &[Request],
     may_write: MayWrite<'_>,
     limit: Duration,
@@ -328,7 +328,7 @@ fn is_full(first: Option<&Answer>, error: &LinkError) -> bool {
     says_full(text)
 }
 
-pub(super) fn facts(info: Option<Answer>) -> Result<Facts, OrderError> {
+pub(super) fn facts(info: Option<Answer>) -> Result<InstanceInfo, OrderError> {
     match info {
         Some(Answer::Bulk(text)) => Ok(parse_info(&text)?),
         Some(Answer::Error(text)) => Err(OrderError::Refused(explained(&text).into_owned())),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, Facts, HostName};
+use cfgserver_model::{Address, HostName, InstanceInfo};
 
 use crate::Form;
 use crate::link::request;
@@ -29,10 +29,10 @@ impl OrderRequests for Order {
             parts.push(request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]));
         }
         if let Self::Follow { primary, .. } = self
-            && Facts::is_detached_from_reads(*primary)
+            && InstanceInfo::is_detached_from_reads(*primary)
         {
             // What it follows then says what it had before. In one transaction, a leader that dies leaves either both or neither.
-            parts.push(request(["CONFIG", "SET", Facts::STALE_READS, "no"]));
+            parts.push(request(["CONFIG", "SET", InstanceInfo::STALE_READS, "no"]));
         }
         if *self == Self::TakeBack {
             // FAILOVER ABORT fails without effect if the instance has no FAILOVER or none is in progress.
@@ -71,7 +71,7 @@ fn command(order: &Order) -> Vec<Bytes> {
         }
         Order::Pause { ms } => request(["CLIENT", "PAUSE", &ms.to_string(), "WRITE"]),
         Order::Unpause => request(["CLIENT", "UNPAUSE"]),
-        Order::Hold | Order::StepDown { .. } => request(["SLAVEOF", Facts::NO_PRIMARY, "0"]),
+        Order::Hold | Order::StepDown { .. } => request(["SLAVEOF", InstanceInfo::NO_PRIMARY, "0"]),
         Order::Yield { to, host, ms } => request([
             "FAILOVER",
             "TO",
@@ -165,7 +165,7 @@ mod tests {
             },
             disconnect_clients: false,
         };
-        let served = detach(Facts::DETACHED_SERVED);
+        let served = detach(InstanceInfo::DETACHED_SERVED);
         let expected = [
             "MULTI",
             "CONFIG SET slave-serve-stale-data no",
@@ -179,7 +179,7 @@ mod tests {
         let (without, _) = retry(&served.form(None), &refused);
         assert_eq!(lines(&without)[1..3], ["SLAVEOF 127.0.0.1 0", "CONFIG REWRITE"]);
         assert_eq!(
-            sent(&detach(Facts::DETACHED_SILENT))[1],
+            sent(&detach(InstanceInfo::DETACHED_SILENT))[1],
             "SLAVEOF 127.0.0.2 0",
             "it did not serve them before"
         );

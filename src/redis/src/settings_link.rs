@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, Request};
-use cfgserver_model::Facts;
+use cfgserver_model::InstanceInfo;
 use cfgserver_model::resp::Reply;
 use futures_util::future::BoxFuture;
 
@@ -17,7 +17,7 @@ use crate::{LeaderName, Link, LinkError, OrderError, Target};
 #[derive(Debug)]
 pub struct SettingsLink {
     link: Link,
-    facts: Facts,
+    facts: InstanceInfo,
 }
 
 /// Whether connections of earlier leaders are looked for.
@@ -64,7 +64,7 @@ impl SettingsLink {
 }
 
 impl InstanceConnection for SettingsLink {
-    fn facts(&self) -> &Facts {
+    fn facts(&self) -> &InstanceInfo {
         &self.facts
     }
 

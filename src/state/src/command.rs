@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cfgserver_model::access::{Rule, UserName};
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::{
-    Address, Age, By, ClusterId, Epoch, Facts, FailoverKind, Fault, Fork, GroupId, GroupName, HostName, Lineage,
+    Address, Age, By, ClusterId, Epoch, FailoverKind, Fault, Fork, GroupId, GroupName, HostName, InstanceInfo, Lineage,
     LostWrites, Member, Node, NodeId, ReadOverride, ReconfStep, RedisClusterName, Revision, RunId, Setting, Standing,
     Times, Timestamp, Twin, is_default, settings,
 };
@@ -446,7 +446,7 @@ pub struct SwitchProof {
 }
 
 impl SwitchProof {
-    pub fn of(facts: &Facts) -> Self {
+    pub fn of(facts: &InstanceInfo) -> Self {
         Self {
             run_id: facts.run_id.clone(),
             lineage: facts.lineage.clone(),

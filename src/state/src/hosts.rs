@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, EventKind, Group, GroupId, HostName, Place};
+use cfgserver_model::{Address, Endpoint, EventKind, Group, GroupId, HostName};
 
 use crate::apply::{Change, replica_of};
 use crate::failover::switch;
@@ -68,7 +68,7 @@ pub(super) fn name_member(group: &mut Group, address: Address, host: &HostName) 
 
 impl State {
     /// Why an instance that an operator has given by name has no address.
-    pub fn why_unresolved(&self, place: &Place) -> String {
+    pub fn why_unresolved(&self, place: &Endpoint) -> String {
         match self.header().shared.resolve_hostnames {
             true => format!("the host name of {place} does not resolve"),
             false => format!("{place} has a host name, which needs: SENTINEL CONFIG SET resolve-hostnames yes"),

@@ -8,7 +8,7 @@
 
 mod queue;
 
-use cfgserver_model::{Group, Place};
+use cfgserver_model::{Endpoint, Group};
 pub use queue::{End, JobId, JobResult, JobState, Pending, Queue};
 
 use crate::sentinel::{Level, Published};
@@ -54,7 +54,7 @@ pub fn scripts_for(event: &Published, group: &Group, role: ReconfigRole) -> Vec<
 }
 
 /// The client-reconfig-script with its arguments for a switch; `None` if the group has none.
-pub fn reconfig_script(group: &Group, role: ReconfigRole, from: &Place, to: &Place) -> Option<CommandLine> {
+pub fn reconfig_script(group: &Group, role: ReconfigRole, from: &Endpoint, to: &Endpoint) -> Option<CommandLine> {
     let script = &group.config.client_reconfig_script;
     let role = match role {
         ReconfigRole::Leader => "leader",

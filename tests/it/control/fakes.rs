@@ -13,7 +13,7 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_leader::conversations::OrderLinks;
 use cfgserver_leader::messages::NodeStatus;
 use cfgserver_model::{
-    Address, Aof, Copied, EventKind, Facts, GroupName, Lineage, LinkState, Loaded, MemorySizes, Node, NodeId,
+    Address, Aof, Copied, EventKind, GroupName, InstanceInfo, Lineage, LinkState, Loaded, MemorySizes, Node, NodeId,
     ReplicaLine, RequestCounts, Revision, Role, RunId, ServerRelease, Setting, Term, Verdict,
 };
 use cfgserver_node::board::{Board, Change};
@@ -356,7 +356,7 @@ impl Shared {
         lock(&self.diary).push(line);
     }
 
-    pub(super) fn facts(&self, at: Address) -> Option<Facts> {
+    pub(super) fn facts(&self, at: Address) -> Option<InstanceInfo> {
         let instances = lock(&self.instances);
         let instance = instances.get(&at).filter(|instance| instance.alive)?;
         let primary = instance
@@ -371,7 +371,7 @@ impl Shared {
             offset: 1_000,
         });
         let replica = instance.follows.is_some();
-        Some(Facts {
+        Some(InstanceInfo {
             run_id: RunId::new(format!("run-{}", number(at))),
             release: ServerRelease::redis("7.0.15"),
             role: if replica { Role::Replica } else { Role::Primary },

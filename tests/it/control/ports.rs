@@ -12,7 +12,7 @@ use cfgserver_leader::conversations::{
 use cfgserver_leader::leadership::Others;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Address, By, Facts, GroupName, HostName, InstanceLogin, NodeId, RunId, Setting, Term};
+use cfgserver_model::{Address, By, GroupName, HostName, InstanceInfo, InstanceLogin, NodeId, RunId, Setting, Term};
 use cfgserver_node::leader::{Names, Proposals};
 use cfgserver_raft::consensus::Leadership;
 use cfgserver_state::Command;
@@ -102,7 +102,7 @@ pub(super) struct Links(pub(super) Arc<Shared>);
 struct Connection {
     shared: Arc<Shared>,
     address: Address,
-    facts: Facts,
+    facts: InstanceInfo,
     _counted: Counted,
 }
 
@@ -152,20 +152,20 @@ impl OrderLinks for Links {
 }
 
 impl Connection {
-    fn read(&mut self) -> Result<Facts, OrderError> {
+    fn read(&mut self) -> Result<InstanceInfo, OrderError> {
         self.facts = self.shared.facts(self.address).ok_or(LinkError::Closed)?;
         Ok(self.facts.clone())
     }
 }
 
 impl InstanceConnection for Connection {
-    fn facts(&self) -> &Facts {
+    fn facts(&self) -> &InstanceInfo {
         &self.facts
     }
 }
 
 impl OrderConnection for Connection {
-    fn refresh(&mut self, _limit: Duration) -> BoxFuture<'_, Result<Facts, OrderError>> {
+    fn refresh(&mut self, _limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {
         Box::pin(async {
             tokio::task::yield_now().await;
             self.read()
@@ -178,7 +178,7 @@ impl OrderConnection for Connection {
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         _limit: Duration,
-    ) -> BoxFuture<'a, Result<Option<Facts>, OrderError>> {
+    ) -> BoxFuture<'a, Result<Option<InstanceInfo>, OrderError>> {
         Box::pin(async move {
             let _counted = Counted::new(&self.shared, |shared| &shared.orders);
             while self.shared.stall_orders.load(Ordering::SeqCst) {

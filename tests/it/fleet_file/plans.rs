@@ -9,7 +9,7 @@ use cfgserver_leader::fleet::{
 };
 use cfgserver_leader::planned_work::{GroupData, NewcomerInfo};
 use cfgserver_model::pools::PoolName;
-use cfgserver_model::{Address, ClusterId, Facts, GroupName, Member, RunId, ServerRelease, Setting, Timestamp};
+use cfgserver_model::{Address, ClusterId, GroupName, InstanceInfo, Member, RunId, ServerRelease, Setting, Timestamp};
 use cfgserver_state::proxies::ClientLists;
 use cfgserver_state::{
     Command, Entry, FleetChange, LEVEL, MembersChange, NewMembers, Outcome, PlannedWorkChange, State, apply,
@@ -88,10 +88,10 @@ impl Cluster {
 
     pub(super) fn plan(&self, request: &FleetRequest) -> (FleetPlan, FleetChange) {
         let instances = request.fleet.groups.values().flat_map(|group| &group.instances);
-        let seen: BTreeMap<Address, Result<Facts, AskError>> =
+        let seen: BTreeMap<Address, Result<InstanceInfo, AskError>> =
             instances.map(|at| (*at, Ok(self.newcomer(*at)))).collect();
         let keys = |_: &_| Some(1_000);
-        let found = |(address, facts): (&Address, &Result<Facts, AskError>)| {
+        let found = |(address, facts): (&Address, &Result<InstanceInfo, AskError>)| {
             let found = facts.clone().map(NewcomerInfo::from);
             (*address, found)
         };
@@ -121,8 +121,8 @@ impl Cluster {
         )
     }
 
-    fn newcomer(&self, address: Address) -> Facts {
-        Facts {
+    fn newcomer(&self, address: Address) -> InstanceInfo {
+        InstanceInfo {
             keys: if self.filled.contains(&address) { 1_204 } else { 0 },
             ..empty(address)
         }
@@ -151,7 +151,7 @@ impl Cluster {
     }
 }
 
-fn empty(address: Address) -> Facts {
+fn empty(address: Address) -> InstanceInfo {
     // Forty hex digits, as every run id has.
     let run_id = address.to_string().replace(['.', ':'], "a");
     let info = format!("run_id:{run_id:0>40}\r\nredis_version:7.0.15\r\nrole:master\r\nmaster_repl_offset:0\r\n");

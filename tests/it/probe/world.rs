@@ -10,8 +10,8 @@ use cfgserver_io::tasks::Tasks;
 use cfgserver_io::tls::Tls;
 use cfgserver_leader::messages::{NodeStatus, WriteError};
 use cfgserver_model::{
-    Address, Event, EventKind, Facts, GroupId, GroupName, Instant, MyId, NodeId, Setting, Sighting, Sightings, Term,
-    Verdict,
+    Address, Event, EventKind, GroupId, GroupName, InstanceInfo, Instant, MyId, NodeId, Setting, Sighting, Sightings,
+    Term, Verdict,
 };
 use cfgserver_node::board::Board;
 use cfgserver_node::probe::{Announce, Probe, ProbeParts, ProbeSettings, Votes};
@@ -209,7 +209,7 @@ impl ProbedGroup {
         }
     }
 
-    pub(super) async fn wait_facts(&self, address: Address, good: impl Fn(&Facts) -> bool) -> Arc<Facts> {
+    pub(super) async fn wait_facts(&self, address: Address, good: impl Fn(&InstanceInfo) -> bool) -> Arc<InstanceInfo> {
         let has = |seen: &Sighting| seen.facts.as_ref().is_some_and(|facts| good(facts));
         self.wait_sighting("the facts are there", address, has)
             .await

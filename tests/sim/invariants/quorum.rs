@@ -4,7 +4,7 @@
 //! Two ways in have rules of their own: a primary that says that it is a replica (one node's word is enough), and one
 //! that came back empty.
 
-use cfgserver_failover::planner::Elsewhere;
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::{FailoverKind, Group, NodeId, Role, Sighting, Verdict};
 
 use super::{Invariant, NodeScene, Scene, nodes};

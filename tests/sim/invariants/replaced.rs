@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, Facts};
+use cfgserver_model::{Address, InstanceInfo};
 
 use super::Scene;
 use super::limits::KNOWN_MS;
@@ -29,7 +29,7 @@ struct Ordered {
     /// For how long the leader had stood still shortly before: what came before that it takes note of only then.
     stood_still_ms: u64,
     /// What the leader had read of the candidate.
-    facts: Option<Arc<Facts>>,
+    facts: Option<Arc<InstanceInfo>>,
 }
 
 impl Replaced {

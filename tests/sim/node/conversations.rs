@@ -20,7 +20,7 @@ use cfgserver_leader::fleet::FleetRequest;
 use cfgserver_leader::leadership::{ConnectionId, Job, News};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::{CleanOrder, Cleaned, PlannedRequest, Visit, VisitOrder};
-use cfgserver_model::{Address, Facts, Group, GroupId, Host, Instant, NodeId, Term};
+use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, Instant, NodeId, Term};
 pub(super) use context::Waiting;
 use context::Wish;
 pub(crate) use context::{Answer, Context};
@@ -56,7 +56,7 @@ pub(super) enum Purpose {
 enum Done {
     Replied(Result<WriteReply, WriteError>),
     Worked(JobDone),
-    Visited(Address, Result<Facts, AskError>),
+    Visited(Address, Result<InstanceInfo, AskError>),
     Looked(GroupId, (Host, u16), Option<FoundHost>),
     Cleaned(CleanOrder, Result<Cleaned, String>, KeptScan),
     Over,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cfgserver_failover::detection::parse_info;
-use cfgserver_model::{Facts, Loaded};
+use cfgserver_model::{InstanceInfo, Loaded};
 
 use super::{Fleet, Index, Replica};
 
@@ -27,12 +27,12 @@ struct Shape {
 #[derive(Debug)]
 pub(crate) struct Parsed {
     shape: Shape,
-    facts: Arc<Facts>,
+    facts: Arc<InstanceInfo>,
 }
 
 impl Fleet {
     /// What parsing the INFO of an instance gives.
-    pub(crate) fn facts(&mut self, who: Index, now: u64) -> Arc<Facts> {
+    pub(crate) fn facts(&mut self, who: Index, now: u64) -> Arc<InstanceInfo> {
         let shape = self.shape(who, now);
         if self.parsed.len() <= who {
             self.parsed.resize_with(self.servers.len(), || None);
@@ -51,7 +51,7 @@ impl Fleet {
     }
 
     /// Prints and parses.
-    pub(crate) fn read(&self, who: Index, now: u64) -> Facts {
+    pub(crate) fn read(&self, who: Index, now: u64) -> InstanceInfo {
         let text = self.info(who, now);
         parse_info(text.as_bytes()).unwrap_or_else(|error| panic!("the model's INFO: {error}: {text}"))
     }
@@ -71,7 +71,7 @@ impl Fleet {
         }
     }
 
-    fn renumbered(&self, who: Index, mut facts: Arc<Facts>, now: u64) -> Arc<Facts> {
+    fn renumbered(&self, who: Index, mut facts: Arc<InstanceInfo>, now: u64) -> Arc<InstanceInfo> {
         let server = &self.servers[who];
         let offset = self.offset(who, now);
         let is_replica = server.follows.is_some();

@@ -7,7 +7,7 @@ use cfgserver_leader::conversations::{
     InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, QuestionConnection, Request,
 };
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Address, Facts, InstanceLogin, NodeId, Term};
+use cfgserver_model::{Address, InstanceInfo, InstanceLogin, NodeId, Term};
 use futures_util::future::BoxFuture;
 
 use super::server::{Index, Power};
@@ -30,7 +30,7 @@ struct Connection {
 }
 
 /// One on which orders are given.
-struct Ordering(Connection, Facts);
+struct Ordering(Connection, InstanceInfo);
 
 impl Links {
     /// The server at an address and its process, if that runs and is reached.
@@ -85,7 +85,7 @@ impl QuestionConnection for Connection {
 }
 
 impl InstanceConnection for Ordering {
-    fn facts(&self) -> &Facts {
+    fn facts(&self) -> &InstanceInfo {
         &self.1
     }
 

@@ -72,10 +72,10 @@ pub(super) enum Stay {
 }
 
 /// Closes the proxy's connections to former addresses.
-pub(super) struct FormerConnections(Arc<Shared>);
+pub(super) struct FormerConnections(Arc<FormerPrimaryState>);
 
 #[derive(Default)]
-struct Shared {
+struct FormerPrimaryState {
     /// Each with the moment when it was replaced.
     formers: Mutex<BTreeMap<Address, (Former, Instant)>>,
     /// Where the proxy listens, as its file says it.
@@ -87,7 +87,7 @@ struct Shared {
 impl FormerConnections {
     /// `changed` is notified when the proxy must be restarted.
     pub(super) fn new(tasks: &Tasks, clock: Clock, changed: Arc<Notify>) -> Self {
-        let shared = Arc::<Shared>::default();
+        let shared = Arc::<FormerPrimaryState>::default();
         tasks.spawn_until_stopped("former connections", shared.clone().run(clock, changed));
         Self(shared)
     }
@@ -127,7 +127,7 @@ pub(super) fn connections(listen: Option<&str>, to: &BTreeSet<Address>) -> BTree
     owner.map(|owner| owner.connections(to)).unwrap_or_default()
 }
 
-impl Shared {
+impl FormerPrimaryState {
     async fn run(self: Arc<Self>, clock: Clock, changed: Arc<Notify>) {
         let (mut proxy, mut was_seen) = (None, false);
         let mut answering = Answering::new();

@@ -11,7 +11,7 @@ use cfgserver_model::Address;
 use serde::{Deserialize, Serialize};
 use tracing::info;
 
-use super::hosts::{Place, ResolvedHosts};
+use super::hosts::{ResolvedHosts, ServerEndpoint};
 use super::plan::{ServerGroups, full_name};
 use crate::Table;
 use crate::proxy_file::{Server, Template};
@@ -144,8 +144,8 @@ fn pools_for_writes<'t>(
 
 fn addresses(server: &Server, hosts: &ResolvedHosts) -> Vec<Address> {
     match hosts.place(server) {
-        Place::At(addresses) => addresses,
-        Place::Unresolved(_) | Place::LookedUp | Place::Nowhere => Vec::new(),
+        ServerEndpoint::At(addresses) => addresses,
+        ServerEndpoint::Unresolved(_) | ServerEndpoint::LookedUp | ServerEndpoint::Nowhere => Vec::new(),
     }
 }
 

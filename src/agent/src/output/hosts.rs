@@ -28,7 +28,7 @@ const FIRST_LIMIT: Duration = Duration::from_millis(500);
 pub(super) struct ResolvedHosts(BTreeMap<String, BTreeSet<IpAddr>>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ServerEndpoint {
     At(Vec<Address>),
     /// Its host name cannot be resolved.
     Unresolved(String),
@@ -46,17 +46,17 @@ impl ResolvedHosts {
         Self(join_all(names.into_iter().map(look_up)).await.into_iter().collect())
     }
 
-    pub(super) fn place(&self, server: &Server) -> Place {
+    pub(super) fn place(&self, server: &Server) -> ServerEndpoint {
         if let Some(address) = server.primary() {
-            return Place::At(vec![address]);
+            return ServerEndpoint::At(vec![address]);
         }
         let Some((name, port)) = host_name(server) else {
-            return Place::Nowhere;
+            return ServerEndpoint::Nowhere;
         };
         match self.0.get(name) {
-            None => Place::LookedUp,
-            Some(ips) if ips.is_empty() => Place::Unresolved(name.to_owned()),
-            Some(ips) => Place::At(ips.iter().map(|ip| Address { ip: *ip, port }).collect()),
+            None => ServerEndpoint::LookedUp,
+            Some(ips) if ips.is_empty() => ServerEndpoint::Unresolved(name.to_owned()),
+            Some(ips) => ServerEndpoint::At(ips.iter().map(|ip| Address { ip: *ip, port }).collect()),
         }
     }
 }

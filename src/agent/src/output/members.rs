@@ -14,7 +14,7 @@ use std::path::Path;
 
 use cfgserver_model::Address;
 
-use super::hosts::{Place, ResolvedHosts};
+use super::hosts::{ResolvedHosts, ServerEndpoint};
 use super::plan::{PresentServers, ServerGroups, full_name};
 use super::status::Unfollowed;
 use crate::Table;
@@ -122,8 +122,8 @@ impl Members {
         let known = self.known.get(group);
         let is_known = |address: String| known.is_some_and(|known| known.contains(&address));
         let places = match self.hosts.place(server) {
-            Place::At(addresses) => addresses,
-            Place::Unresolved(_) | Place::LookedUp | Place::Nowhere => Vec::new(),
+            ServerEndpoint::At(addresses) => addresses,
+            ServerEndpoint::Unresolved(_) | ServerEndpoint::LookedUp | ServerEndpoint::Nowhere => Vec::new(),
         };
         let mut places = places.into_iter();
         places.any(|address| table.has_member(group, address) || is_known(address.to_string()))
@@ -190,7 +190,7 @@ pub(super) fn pools_of_replicas(
 
 /// The member of a group that a server is, and whether that is a replica.
 fn member(server: &Server, group: &str, table: &Table, hosts: &ResolvedHosts) -> Option<(Address, bool)> {
-    let Place::At(addresses) = hosts.place(server) else {
+    let ServerEndpoint::At(addresses) = hosts.place(server) else {
         return None;
     };
     let primary = table.routes.get(group)?.primary;

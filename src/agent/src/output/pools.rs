@@ -14,7 +14,7 @@ use cfgserver_model::{Address, Revision};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-use super::hosts::{Place, ResolvedHosts};
+use super::hosts::{ResolvedHosts, ServerEndpoint};
 use super::status::PoolStatus;
 use crate::proxy_file::{Shape, ShapeServer, Template, is_same_ring};
 use crate::state::SavedFile;
@@ -213,7 +213,7 @@ impl FollowedPools {
     }
 
     /// Name in the ring -> where the server is, for the servers of a pool.
-    fn places(&self, file: &Template, pool: &str) -> BTreeMap<String, Place> {
+    fn places(&self, file: &Template, pool: &str) -> BTreeMap<String, ServerEndpoint> {
         let servers = file.servers().iter().filter(|server| server.pool == pool);
         servers
             .map(|server| (server.ring_name(), self.hosts.place(server)))
@@ -377,7 +377,7 @@ impl FollowedPools {
 /// key stays if both rings lead it to members of one group. `places`: where the servers of the present ring are, by name.
 pub(super) fn check_key_moves(
     kind: ProxyKind,
-    (pool, present, places): (&str, &Shape, &BTreeMap<String, Place>),
+    (pool, present, places): (&str, &Shape, &BTreeMap<String, ServerEndpoint>),
     document: &PoolDocument,
     table: &Table,
 ) -> Result<(), Hold> {
@@ -392,7 +392,7 @@ pub(super) fn check_key_moves(
         ProxyKind::Netease => server.name == other.group.as_str(),
         ProxyKind::Nutcracker | ProxyKind::Bdrp => {
             match (places.get(&server.name), table.members.get(other.group.as_str())) {
-                (Some(Place::At(addresses)), Some(members)) => {
+                (Some(ServerEndpoint::At(addresses)), Some(members)) => {
                     addresses.iter().any(|address| members.contains(address))
                 }
                 _ => false,
@@ -401,12 +401,12 @@ pub(super) fn check_key_moves(
     };
     for server in &present.servers {
         match places.get(&server.name) {
-            Some(Place::Unresolved(host)) => {
+            Some(ServerEndpoint::Unresolved(host)) => {
                 let name = &server.name;
                 let fault = format!("the host name {host} of server {name} cannot be resolved");
                 return Err(Hold::Fault(fault));
             }
-            Some(Place::LookedUp) => return Err(Hold::Compares),
+            Some(ServerEndpoint::LookedUp) => return Err(Hold::Compares),
             _ => {}
         }
     }
@@ -424,7 +424,7 @@ pub(super) fn check_key_moves(
         .find(|server| !document.servers.iter().any(|other| leads_to(server, other)));
     if let Some(server) = stranger {
         let address = match places.get(&server.name) {
-            Some(Place::At(addresses)) => addresses.first().map(|address| format!(" ({address})")),
+            Some(ServerEndpoint::At(addresses)) => addresses.first().map(|address| format!(" ({address})")),
             _ => None,
         };
         let address = address.unwrap_or_default();

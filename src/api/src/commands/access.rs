@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cfgserver_model::Instant;
-use cfgserver_model::access::{CommandKind, Denial, Facts, Login, Reason, Subject, User, Users, Vocabulary};
+use cfgserver_model::access::{CommandKind, CommandSpec, Denial, Login, Reason, Subject, User, Users, Vocabulary};
 use cfgserver_model::resp::Reply;
 use cfgserver_state::sentinel::errors;
 
@@ -213,7 +213,7 @@ pub(super) fn check(user: &User, spec: &'static Spec, args: &[Bytes]) -> Result<
     }
     let (channels, patterns) = spec.channels(args);
     let subject = Subject {
-        command: Facts {
+        command: CommandSpec {
             name: spec.name,
             categories: &categories,
         },

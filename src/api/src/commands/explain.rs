@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cfgserver_failover::detection::Tally;
-use cfgserver_failover::planner::{Memory, Scene, explain};
+use cfgserver_failover::planner::{PlannerInput, PlannerState, explain};
 use cfgserver_leader::messages::{Write, WriteError, WriteReply};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, Group, GroupName, Sighting};
@@ -42,7 +42,7 @@ fn lines(lines: Vec<String>) -> Reply {
 fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
     let seen = |address: &Address| Some((*address, view.knowledge.sighting(group.id, *address)?));
     let sightings: BTreeMap<Address, Sighting> = group.members.keys().filter_map(seen).collect();
-    let scene = Scene {
+    let scene = PlannerInput {
         group,
         sightings: &sightings,
         tally: &Tally::default(),
@@ -51,6 +51,6 @@ fn by_this_node(view: &View<'_>, group: &Group) -> Vec<String> {
         times: view.state.times(view.times),
     };
     let mut told = vec!["no leader can be reached: nothing is decided now; this is what one node knows".to_owned()];
-    told.extend(explain(&scene, &Memory::new(view.now), None, view.now));
+    told.extend(explain(&scene, &PlannerState::new(view.now), None, view.now));
     told
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cfgserver_leader::messages::Write;
 use cfgserver_model::pools::{Pool, ReadRules, fitness};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, Member, Place, ReadOverride, Timestamp};
+use cfgserver_model::{Address, Endpoint, Group, Member, ReadOverride, Timestamp};
 use cfgserver_state::Command;
 use cfgserver_state::sentinel::errors;
 
@@ -89,7 +89,7 @@ fn parse(view: &View<'_>, group: &Group, words: &[Bytes]) -> Result<(Address, Op
     };
     let address = std::str::from_utf8(address)
         .ok()
-        .and_then(|text| text.parse::<Place>().ok()?.address_in(group));
+        .and_then(|text| text.parse::<Endpoint>().ok()?.address_in(group));
     let address = address.filter(|address| *address != group.primary && group.members.contains_key(address));
     let address = address.ok_or(Reply::error(errors::NO_SUCH_REPLICA))?;
     let serves = match decision.to_ascii_lowercase().as_slice() {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cfgserver_leader::messages::Write;
 use cfgserver_leader::planned_work::{MemberWish, MembersRequest, PlannedRequest};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Group, GroupName, Place};
+use cfgserver_model::{Address, Endpoint, Group, GroupName};
 use cfgserver_state::sentinel::errors;
 use cfgserver_state::{MembersChange, PlannedWorkChange};
 
@@ -36,14 +36,14 @@ pub(super) fn address(text: &[u8]) -> Result<Address, Reply> {
     address.ok_or(Reply::error(errors::INVALID_INSTANCE))
 }
 
-fn place(text: &[u8]) -> Result<Place, Reply> {
+fn place(text: &[u8]) -> Result<Endpoint, Reply> {
     let place = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
     place.ok_or(Reply::error(errors::INVALID_INSTANCE))
 }
 
 fn ask(args: &[Bytes], wish: MemberWish) -> Result<Effect, Reply> {
     let group = GroupName::new(&args[3]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
-    let Place { address, host } = place(&args[4])?;
+    let Endpoint { address, host } = place(&args[4])?;
     let request = MembersRequest {
         group,
         address,

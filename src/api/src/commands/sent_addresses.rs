@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Group, GroupName, Naming, Place, Revision};
+use cfgserver_model::{Endpoint, Group, GroupName, Naming, Revision};
 use cfgserver_state::State;
 use cfgserver_state::sentinel::{Published, is_safe_for_old_proxies};
 
@@ -80,7 +80,7 @@ struct Name {
 #[derive(Clone, Debug)]
 struct Answer {
     revision: Revision,
-    place: Place,
+    place: Endpoint,
 }
 
 impl SentAddresses {
@@ -146,7 +146,7 @@ impl SentAddresses {
     /// Whether the client gets a switch when a group is monitored under this name. That holds for a client that was sent an
     /// address for the name, and for the old proxy that reads lists, because the addresses in its own file outlive our
     /// groups.
-    pub(super) fn hears_of_monitored(&self, filter: Filter, name: &GroupName, to: &Place) -> bool {
+    pub(super) fn hears_of_monitored(&self, filter: Filter, name: &GroupName, to: &Endpoint) -> bool {
         let told = self.names.get(name).is_some_and(|known| known.answer.is_some());
         (told || self.reads_lists(filter)) && self.concerns(filter, name.as_str(), to)
     }
@@ -160,7 +160,7 @@ impl SentAddresses {
     }
 
     /// Whether a switch of this group is for this client.
-    pub(super) fn concerns(&self, filter: Filter, name: &str, to: &Place) -> bool {
+    pub(super) fn concerns(&self, filter: Filter, name: &str, to: &Endpoint) -> bool {
         let asked = || self.names.get(name).is_some_and(|known| known.asked);
         let safe = || is_safe_for_old_proxies(name, &self.as_told(to));
         match filter {
@@ -234,7 +234,7 @@ impl SentAddresses {
         moved && places.is_some_and(|(from, to)| self.as_told(from) == self.as_told(to))
     }
 
-    fn as_told(&self, place: &Place) -> Place {
+    fn as_told(&self, place: &Endpoint) -> Endpoint {
         if self.by_address {
             place.by_address()
         } else {

@@ -39,12 +39,12 @@ pub(super) fn plain(args: &[Bytes], request: &str) -> Result<(), Reply> {
 /// What both forms of MONITOR have in common.
 struct Wanted {
     name: GroupName,
-    place: Place,
+    place: PrimaryLocation,
     quorum: u32,
 }
 
 /// Where the primary is said to be.
-enum Place {
+enum PrimaryLocation {
     At(Address),
     Named(HostName, u16),
 }
@@ -60,7 +60,7 @@ impl Wanted {
         let Self { name, place, quorum } = self;
         let configures = matches!(means, Means::Configure);
         match place {
-            Place::Named(host, port) => Write::Monitor(Monitoring {
+            PrimaryLocation::Named(host, port) => Write::Monitor(Monitoring {
                 name,
                 host,
                 port,
@@ -68,14 +68,14 @@ impl Wanted {
                 settings,
                 configures,
             }),
-            Place::At(primary) if configures => Write::Command(Command::Configure {
+            PrimaryLocation::At(primary) if configures => Write::Command(Command::Configure {
                 name,
                 primary,
                 host: None,
                 quorum,
                 settings,
             }),
-            Place::At(primary) => Write::Command(Command::Monitor {
+            PrimaryLocation::At(primary) => Write::Command(Command::Monitor {
                 name,
                 primary,
                 host: None,
@@ -108,10 +108,10 @@ fn parse_monitor(view: &View<'_>, args: &[Bytes]) -> Result<Wanted, Reply> {
         .filter(|port| *port != 0)
         .ok_or_else(wrong_port)?;
     let place = match (ip, named) {
-        (_, Some(host)) => Place::Named(host, port),
+        (_, Some(host)) => PrimaryLocation::Named(host, port),
         (ip, None) => {
             let ip = ip.ok_or(Reply::error(errors::INVALID_HOST))?;
-            Place::At(Address::new(ip, port).map_err(|_| wrong_port())?)
+            PrimaryLocation::At(Address::new(ip, port).map_err(|_| wrong_port())?)
         }
     };
     let name = GroupName::new(&args[2]).map_err(|_| Reply::error(errors::INVALID_GROUP_NAME))?;
@@ -192,7 +192,7 @@ fn parse_target<'a>(group: Option<&Group>, words: &'a [Bytes]) -> Result<(Addres
     let invalid_host = || Reply::error(errors::INVALID_HOST);
     let first = words.first().and_then(|word| std::str::from_utf8(word).ok());
     let first = first.ok_or(Reply::error(errors::UNKNOWN_FAILOVER_OPTION))?;
-    if let Ok(place) = first.parse::<cfgserver_model::Place>() {
+    if let Ok(place) = first.parse::<cfgserver_model::Endpoint>() {
         let given = place.host.is_none().then_some(place.address);
         let address = given.or_else(|| place.address_in(group?));
         return Ok((address.ok_or_else(invalid_host)?, &words[1..]));

@@ -12,7 +12,9 @@ use crate::commands::pools::named;
 use crate::commands::redis_cluster::cluster_named;
 use crate::commands::sentinel_read::known_group;
 use crate::commands::{Effect, Session, Survey};
-use crate::status::{FleetStatus, GroupList, GroupStatus, LoadOf, Only, RedisClusterStatus, Shared, Sources, Whole};
+use crate::status::{
+    FleetStatus, GroupFilter, GroupList, GroupStatus, LoadOf, Only, RedisClusterStatus, Sources, Whole,
+};
 use crate::view::{ListenerMode, View};
 
 /// `[<group>|FIND <text>|HOST <host>|POOL <pool>|ONLY no-primary|one-copy|unknown|no-pool|ROWS <n>|MAP <picture>|LOAD <of> [<name>]]`
@@ -65,7 +67,7 @@ pub(super) fn status(session: &mut Session, view: &View<'_>, args: &[Bytes]) -> 
             let shared = shared(view, kind, what)?;
             Effect::Survey(Box::new(move |view: &View<'_>| {
                 let mut list = GroupList::new(&sources(view), &shared);
-                if let Shared::Pool(name) = &shared
+                if let GroupFilter::Pool(name) = &shared
                     && let Some(pool) = view.state.pool(name.as_str())
                 {
                     view.knowledge
@@ -125,13 +127,13 @@ pub fn sample_load() -> Survey {
     })
 }
 
-fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<Shared, Reply> {
+fn shared(view: &View<'_>, kind: &[u8], what: &[u8]) -> Result<GroupFilter, Reply> {
     match kind.to_ascii_lowercase().as_slice() {
-        b"find" => Ok(Shared::Text(String::from_utf8_lossy(what).to_lowercase())),
-        b"host" => hosts(view, what).map(Shared::Hosts),
-        b"pool" => named(view, what).map(|pool| Shared::Pool(pool.name.clone())),
+        b"find" => Ok(GroupFilter::Text(String::from_utf8_lossy(what).to_lowercase())),
+        b"host" => hosts(view, what).map(GroupFilter::Hosts),
+        b"pool" => named(view, what).map(|pool| GroupFilter::Pool(pool.name.clone())),
         b"only" => Only::named(what)
-            .map(Shared::Only)
+            .map(GroupFilter::Only)
             .ok_or_else(|| Reply::error(errors::UNKNOWN_STATE)),
         _ => Err(wrong_shape()),
     }

@@ -19,7 +19,7 @@ const FOUND_MAX: usize = 200;
 
 /// What the groups of a list have in common.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shared {
+pub enum GroupFilter {
     /// A part of the name, or of the address or host name of an instance, in small letters.
     Text(String),
     /// An instance on one of these hosts.
@@ -83,14 +83,14 @@ pub struct ListedGroup {
 
 impl GroupList {
     /// The groups as one node sees them. It takes long with thousands of them.
-    pub fn new(sources: &Sources<'_>, shared: &Shared) -> Self {
+    pub fn new(sources: &Sources<'_>, shared: &GroupFilter) -> Self {
         let groups = sources.state.groups_by_name();
         let mut rows: Vec<ListedGroup> = groups.filter_map(|group| listed(sources, group, shared)).collect();
         // The names keep their order.
         rows.sort_by_key(|listed| listed.row.condition.health);
         let most = match shared {
-            Shared::Text(_) => FOUND_MAX,
-            Shared::Hosts(_) | Shared::Pool(_) | Shared::Only(_) => ROWS_MAX,
+            GroupFilter::Text(_) => FOUND_MAX,
+            GroupFilter::Hosts(_) | GroupFilter::Pool(_) | GroupFilter::Only(_) => ROWS_MAX,
         };
         let left_out = rows.len().saturating_sub(most) as u64;
         rows.truncate(most);
@@ -114,35 +114,37 @@ impl GroupList {
     }
 }
 
-fn listed(sources: &Sources<'_>, group: &Group, shared: &Shared) -> Option<ListedGroup> {
+fn listed(sources: &Sources<'_>, group: &Group, shared: &GroupFilter) -> Option<ListedGroup> {
     let pools = sources.state.pools_of(&group.name);
     let is_listed = match shared {
-        Shared::Text(text) => has_text(group, text),
-        Shared::Hosts(hosts) => group.members.keys().any(|address| hosts.contains(&address.ip)),
-        Shared::Pool(pool) => pools.contains(pool),
-        Shared::Only(Only::NoPool) => pools.is_empty(),
-        Shared::Only(Only::Health(_)) => true,
+        GroupFilter::Text(text) => has_text(group, text),
+        GroupFilter::Hosts(hosts) => group.members.keys().any(|address| hosts.contains(&address.ip)),
+        GroupFilter::Pool(pool) => pools.contains(pool),
+        GroupFilter::Only(Only::NoPool) => pools.is_empty(),
+        GroupFilter::Only(Only::Health(_)) => true,
     };
     if !is_listed {
         return None;
     }
     let seen = sources.seen(group);
     let (condition, selection) = judge(sources, group, &seen);
-    if matches!(shared, Shared::Only(Only::Health(health)) if condition.health != *health) {
+    if matches!(shared, GroupFilter::Only(Only::Health(health)) if condition.health != *health) {
         return None;
     }
     let instances = match shared {
-        Shared::Hosts(hosts) => instance_rows(sources, group, &seen, &selection, |address| hosts.contains(&address.ip)),
-        Shared::Text(_) | Shared::Pool(_) | Shared::Only(_) => Vec::new(),
+        GroupFilter::Hosts(hosts) => {
+            instance_rows(sources, group, &seen, &selection, |address| hosts.contains(&address.ip))
+        }
+        GroupFilter::Text(_) | GroupFilter::Pool(_) | GroupFilter::Only(_) => Vec::new(),
     };
     let servers = match shared {
-        Shared::Pool(name) => {
+        GroupFilter::Pool(name) => {
             let pool = sources.state.pool(name.as_str());
             let servers = pool.into_iter().flat_map(|pool| &pool.config.servers);
             let own = servers.filter(|server| server.group == group.name);
             own.map(|server| server.name.to_string()).collect()
         }
-        Shared::Text(_) | Shared::Hosts(_) | Shared::Only(_) => Vec::new(),
+        GroupFilter::Text(_) | GroupFilter::Hosts(_) | GroupFilter::Only(_) => Vec::new(),
     };
     Some(ListedGroup {
         row: GroupRow::new(sources.state, group, condition),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    HeldBack, Memory, Purpose, Scene, Selection, Unfit, has_candidate, held_back, select,
+    HeldBack, PlannerInput, PlannerState, Purpose, Selection, Unfit, has_candidate, held_back, select,
 };
 use cfgserver_model::{Address, Group, Instant, Sighting, Verdict};
 use cfgserver_state::{HalfData, State};
@@ -50,9 +50,9 @@ fn look<T>(
     sources: &Sources<'_>,
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
-    question: fn(&Scene<'_>, &Memory, Purpose, Instant) -> T,
+    question: fn(&PlannerInput<'_>, &PlannerState, Purpose, Instant) -> T,
 ) -> T {
-    let scene = Scene {
+    let scene = PlannerInput {
         group,
         sightings: seen,
         tally: &Tally::default(),
@@ -61,7 +61,7 @@ fn look<T>(
         times: sources.times,
     };
     let purpose = group.outage.as_ref().map_or(Purpose::Standby, |_| Purpose::Outage);
-    question(&scene, &Memory::new(sources.now), purpose, sources.now)
+    question(&scene, &PlannerState::new(sources.now), purpose, sources.now)
 }
 
 fn describe(

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::needs_upgrade;
 use cfgserver_model::text::{are, count, span};
-use cfgserver_model::{Address, Age, Facts, Group, GroupName, Role, Sighting, Verdict};
+use cfgserver_model::{Address, Age, Group, GroupName, InstanceInfo, Role, Sighting, Verdict};
 use cfgserver_state::Regions;
 
 use super::drains::is_announced;
@@ -198,7 +198,7 @@ fn lag(
     sources: &Sources<'_>,
     group: &Group,
     address: Address,
-    facts: &Facts,
+    facts: &InstanceInfo,
     seen: &BTreeMap<Address, Sighting>,
 ) -> Lag {
     let Some((primary, shown)) = seen

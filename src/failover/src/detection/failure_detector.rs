@@ -9,7 +9,7 @@
 //! that cannot open connections itself reaches no Down verdict.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Age, Facts, Instant, Role, RunId, Verdict};
+use cfgserver_model::{Age, InstanceInfo, Instant, Role, RunId, Verdict};
 
 use crate::detection::Stall;
 
@@ -255,7 +255,7 @@ impl FailureDetector {
     }
 
     /// An INFO reply arrived.
-    pub fn informed(&mut self, facts: &Facts, now: Instant) -> Seen {
+    pub fn informed(&mut self, facts: &InstanceInfo, now: Instant) -> Seen {
         self.refused = None;
         let restarted = |(run_id, uptime_s): &(RunId, u64)| {
             // A substitute for a run id may stay the same after a restart; the uptime does not.

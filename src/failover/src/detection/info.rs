@@ -15,8 +15,8 @@ use std::sync::Arc;
 use cfgserver_model::resp::info_fields;
 use cfgserver_model::text::shortened;
 use cfgserver_model::{
-    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
-    Role, RunId, ServerRelease,
+    Address, Aof, Copied, HostName, InstanceInfo, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine,
+    RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// Longest INFO reply that is read. Redis writes about 5 KB, and a few hundred KB with thousands of clients or
@@ -94,7 +94,7 @@ struct Fields {
 
 /// Parses an INFO reply. Unknown lines are skipped, unreadable values count as missing, and of a repeated field the
 /// last one counts.
-pub fn parse_info(text: &[u8]) -> Result<Facts, InfoError> {
+pub fn parse_info(text: &[u8]) -> Result<InstanceInfo, InfoError> {
     if text.len() > INFO_BYTES_MAX {
         return Err(InfoError::TooLong);
     }
@@ -186,7 +186,7 @@ impl Fields {
         }
     }
 
-    fn facts(self) -> Result<Facts, InfoError> {
+    fn facts(self) -> Result<InstanceInfo, InfoError> {
         let substitute = || self.port.map(|port| RunId::substitute(port, self.process_id));
         let run_id = self.run_id.clone().or_else(substitute).ok_or(InfoError::NoRunId)?;
         let role = self.role.ok_or(InfoError::NoRole)?;
@@ -215,7 +215,7 @@ impl Fields {
                 .filter(|seconds| self.uptime_s.is_none_or(|uptime_s| *seconds <= uptime_s))
                 .map(|seconds| seconds.saturating_mul(1_000)),
         };
-        Ok(Facts {
+        Ok(InstanceInfo {
             run_id,
             release: match self.valkey_version.as_str() {
                 "" => ServerRelease::redis(self.redis_version),

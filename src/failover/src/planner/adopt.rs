@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Facts, Member, Role};
+use cfgserver_model::{Address, InstanceInfo, Member, Role};
 use cfgserver_state::{Command, SwitchProof};
 
 use crate::planner::host_names;
@@ -91,7 +91,7 @@ fn is_master(builder: &PlanBuilder<'_>, address: Address) -> bool {
 }
 
 /// INFO of a member, if it is a healthy master, and the process on record.
-pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<Facts>> {
+pub(super) fn as_master(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
     let (facts, _) = builder.facts(address)?;
     let is_known = member.run_id.as_ref() == Some(&facts.run_id) && member.quarantine.is_none();
     let is_master = facts.role == Role::Primary && !facts.loading && builder.sees_up(address);
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
     use crate::detection::Tally;
     use crate::planner::testing::scene;
-    use crate::planner::{Memory, Scene};
+    use crate::planner::{PlannerInput, PlannerState};
 
     const NOW: Instant = Instant(1_000_000);
 
@@ -153,9 +153,9 @@ mod tests {
             reach: BTreeMap::from(reach),
             ..Tally::default()
         };
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.switch_known = switched_at.map(|at| (1, at));
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             tally: &tally,

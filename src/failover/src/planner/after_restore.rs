@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Facts, Member, OldCopy, Position, Role};
+use cfgserver_model::{Address, InstanceInfo, Member, OldCopy, Position, Role};
 use cfgserver_state::Command;
 
 use crate::planner::adopt::{adopt, as_master};
@@ -20,7 +20,7 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{evidence, related, same_replid, was_primary};
 
 /// A member with its newest INFO.
-type Seen<'a> = (Address, &'a Member, Arc<Facts>);
+type Seen<'a> = (Address, &'a Member, Arc<InstanceInfo>);
 
 /// What to commit about the primary, if the instances show more than the record. Nothing else may show who has the data of the group:
 /// the present primary was never seen in sync with the recorded one, and restarts have ended the histories on record.
@@ -63,13 +63,13 @@ pub(super) fn plan(builder: &mut PlanBuilder<'_>) -> Option<Command> {
 }
 
 /// Whether a master goes on with the history that a replica has, and has all of it.
-fn goes_on(master: &Facts, copy: &Facts) -> bool {
+fn goes_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let has_all = master.primary_offset >= copy.replica_offset;
     has_all && same_replid(master.lineage.as_ref(), copy.lineage.as_ref())
 }
 
 /// The same for a master that was restarted since: from Redis 7.0 on it knows where its own history began.
-fn went_on(master: &Facts, copy: &Facts) -> bool {
+fn went_on(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let both = master.fork_position().zip(copy.position());
     let has_all = both.is_some_and(|(fork, end)| fork.replid == end.replid && fork.offset >= end.offset);
     has_all && !copy.primary_link_up && !copy.sync_in_progress
@@ -122,7 +122,7 @@ fn best_copy<'a>(builder: &PlanBuilder<'a>, copies: &[Seen<'a>]) -> Option<Seen<
 
 /// Whether a replica was restarted and has got nothing since, from a source that is known. An unknown one may be the present primary,
 /// also behind a keeper.
-fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let is_master = |address: &Address| {
         builder
@@ -135,13 +135,13 @@ fn is_lost_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member, fa
     };
     let is_known = |source| group.members.contains_key(&source) || was_primary(group, source) || has_master(source);
     let got_nothing = facts.primary_link_down_ms.is_none() && !facts.primary_link_up && !facts.sync_in_progress;
-    let has_place = facts.replica_offset > Facts::NO_OFFSET;
+    let has_place = facts.replica_offset > InstanceInfo::NO_OFFSET;
     let is_ours = member.quarantine.is_none() && evidence(group, elsewhere, address, member, facts).is_none();
     got_nothing && has_place && is_ours && facts.primary.is_some_and(is_known)
 }
 
 /// Whether a master was started together with a copy, and loaded nothing or an older snapshot. Offsets go on over changes of the primary.
-fn is_back_with_less(master: &Facts, copy: &Facts) -> bool {
+fn is_back_with_less(master: &InstanceInfo, copy: &InstanceInfo) -> bool {
     let is_older = |fork: Position| master.primary_offset.max(fork.offset) < copy.data_offset();
     let has_less = master.fork_position().is_some_and(is_older) || master.loaded_nothing();
     has_less && master.uptime_s.abs_diff(copy.uptime_s) <= TOGETHER_MS / 1_000
@@ -183,7 +183,7 @@ mod tests {
     use crate::detection::Tally;
     use crate::planner::safety::brake;
     use crate::planner::testing::scene;
-    use crate::planner::{self, Action, Elsewhere, Memory, Scene};
+    use crate::planner::{self, Action, FleetLookup, PlannerInput, PlannerState};
 
     const NOW: Instant = Instant(1_000_000);
     const KEEPER: &str = "10.0.0.9:6390";
@@ -191,7 +191,7 @@ mod tests {
     /// The recorded primary stands in another region than the keeper.
     struct Restored;
 
-    impl Elsewhere for Restored {
+    impl FleetLookup for Restored {
         fn region(&self, address: Address) -> &str {
             if address == ADDRESSES[0] { "bj" } else { "nj" }
         }
@@ -206,13 +206,17 @@ mod tests {
     }
 
     /// What is committed about a group from a backup, by INFO of its members.
-    fn planned(group: &Group, seen: &[Facts]) -> Option<Command> {
+    fn planned(group: &Group, seen: &[InstanceInfo]) -> Option<Command> {
         planned_by(group, seen, |scene| {
-            plan(&mut PlanBuilder::new(scene, &Memory::new(NOW), NOW))
+            plan(&mut PlanBuilder::new(scene, &PlannerState::new(NOW), NOW))
         })
     }
 
-    fn planned_by(group: &Group, seen: &[Facts], plan: fn(&Scene<'_>) -> Option<Command>) -> Option<Command> {
+    fn planned_by(
+        group: &Group,
+        seen: &[InstanceInfo],
+        plan: fn(&PlannerInput<'_>) -> Option<Command>,
+    ) -> Option<Command> {
         let seen = ADDRESSES.into_iter().zip(seen).map(|(address, facts)| {
             let verdict = if address == group.primary {
                 Verdict::Down { since: NOW }
@@ -232,7 +236,7 @@ mod tests {
             reach: BTreeMap::from(reach),
             ..Tally::default()
         };
-        let scene = Scene {
+        let scene = PlannerInput {
             group,
             sightings: &seen.collect(),
             tally: &tally,
@@ -242,14 +246,14 @@ mod tests {
         plan(&scene)
     }
 
-    fn restarted(copy: &mut Facts, master: &mut Facts, had: u64) {
+    fn restarted(copy: &mut InstanceInfo, master: &mut InstanceInfo, had: u64) {
         copy.primary_link_up = false;
         copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
         master.lineage.as_mut().unwrap().replid2 = Some("before the power cut".into());
         master.second_offset = copy.replica_offset + had;
     }
 
-    fn by_keeper(copy: &mut Facts, master: &mut Facts, keys: u64) {
+    fn by_keeper(copy: &mut InstanceInfo, master: &mut InstanceInfo, keys: u64) {
         copy.lineage.as_mut().unwrap().replid = "before the power cut".into();
         (copy.primary, master.keys) = (KEEPER.parse().ok(), keys);
     }
@@ -257,7 +261,7 @@ mod tests {
     /// A backup was from before the last switches, and a power cut has ended all histories since. The group had no primary.
     #[test]
     fn a_master_that_the_recorded_primary_has_copied_is_adopted_though_it_was_never_in_sync() {
-        let adopted = |change: fn(&mut Facts, &mut Facts)| {
+        let adopted = |change: fn(&mut InstanceInfo, &mut InstanceInfo)| {
             let mut group = group();
             group.unproven = true;
             let never_in_sync = Member {
@@ -305,9 +309,9 @@ mod tests {
     }
 
     /// The first command of the whole planner, which has seen the same for a minute.
-    fn first_command(scene: &Scene<'_>) -> Option<Command> {
+    fn first_command(scene: &PlannerInput<'_>) -> Option<Command> {
         let earlier = NOW.minus(60_000);
-        let mut memory = Memory::new(earlier);
+        let mut memory = PlannerState::new(earlier);
         memory.observe(scene, earlier);
         memory.switch_known = None;
         let actions = planner::plan(scene, &memory, NOW).actions;
@@ -337,7 +341,7 @@ mod tests {
             }
             planned_by(&group, &[former, other], first_command)
         };
-        let reinstated = planned(true, Role::Replica, Facts::NO_PRIMARY);
+        let reinstated = planned(true, Role::Replica, InstanceInfo::NO_PRIMARY);
         assert!(
             matches!(reinstated, Some(Command::OpenFailover { candidate, .. }) if candidate == ADDRESSES[0]),
             "{reinstated:?}"
@@ -345,7 +349,7 @@ mod tests {
         let by_hand = planned(true, Role::Replica, "elsewhere");
         assert!(!matches!(by_hand, Some(Command::OpenFailover { .. })), "{by_hand:?}");
         for is_braked in [true, false] {
-            let adopted = planned(is_braked, Role::Primary, Facts::NO_PRIMARY);
+            let adopted = planned(is_braked, Role::Primary, InstanceInfo::NO_PRIMARY);
             assert!(
                 matches!(adopted, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]),
                 "{adopted:?}"
@@ -383,7 +387,7 @@ mod tests {
     /// only by the primary on record.
     #[test]
     fn if_the_last_primary_is_back_empty_the_copy_with_most_data_is_accepted() {
-        let accepted = |change: fn(&mut Group, &mut [Facts; 3])| {
+        let accepted = |change: fn(&mut Group, &mut [InstanceInfo; 3])| {
             let mut group = group();
             group.unproven = true;
             group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
@@ -416,7 +420,7 @@ mod tests {
             accepted(|_, seen| seen[1].lineage.as_mut().unwrap().replid = "another".into()).is_none(),
             "nobody knows which one is newer"
         );
-        let has_an_old_one = |_: &mut Group, seen: &mut [Facts; 3]| {
+        let has_an_old_one = |_: &mut Group, seen: &mut [InstanceInfo; 3]| {
             (seen[1].lineage, seen[1].replica_offset) = (facts("b", Role::Replica).lineage, 300);
         };
         assert_eq!(accepted(has_an_old_one).map(|(address, _)| address), Some(ADDRESSES[0]));
@@ -425,17 +429,17 @@ mod tests {
             "the record is right"
         );
         assert!(accepted(|_, seen| seen[2].keys = 1).is_none(), "a master with data");
-        let is_written_to = |_: &mut Group, seen: &mut [Facts; 3]| {
+        let is_written_to = |_: &mut Group, seen: &mut [InstanceInfo; 3]| {
             (seen[2].keys, seen[2].loaded) = (1, cfgserver_model::Loaded::Snapshot(0));
         };
         assert!(accepted(is_written_to).is_some(), "it loaded nothing");
-        fn old_snapshot(seen: &mut [Facts; 3], end: u64) {
+        fn old_snapshot(seen: &mut [InstanceInfo; 3], end: u64) {
             (seen[2].keys, seen[2].primary_offset, seen[2].second_offset) = (1, end, end + 1);
             seen[2].lineage.as_mut().unwrap().replid2 = Some("long ago".into());
         }
         assert!(accepted(|_, seen| old_snapshot(seen, 199)).is_some());
         assert!(accepted(|_, seen| old_snapshot(seen, 200)).is_none(), "it has as much");
-        let has_run_for_long = |_: &mut Group, seen: &mut [Facts; 3]| {
+        let has_run_for_long = |_: &mut Group, seen: &mut [InstanceInfo; 3]| {
             old_snapshot(seen, 199);
             seen[2].uptime_s += 3_600;
         };

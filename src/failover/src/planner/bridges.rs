@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Facts, Instant, Role, RunId, Verdict};
+use cfgserver_model::{Address, Age, InstanceInfo, Instant, Role, RunId, Verdict};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::{LinkView, PlanBuilder};
 use crate::planner::safety::identity::was_primary;
 use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
-use crate::planner::{Action, Order, Scene, missing_keys};
+use crate::planner::{Action, Order, PlannerInput, missing_keys};
 
 /// A bridge that is away for so long is replaced, if another replica there is well.
 const AWAY_MS: Age = 5_000;
@@ -198,7 +198,7 @@ fn lacks_keys(builder: &PlanBuilder<'_>, address: Address) -> bool {
 }
 
 /// Whether an order takes a replica from its bridge back to the primary.
-pub(super) fn sends_back(scene: &Scene<'_>, address: Address, order: &Order) -> bool {
+pub(super) fn sends_back(scene: &PlannerInput<'_>, address: Address, order: &Order) -> bool {
     let group = scene.group;
     let is_to_primary = matches!(order, Order::Follow { primary, .. } if *primary == group.primary);
     let follows_bridge = || {
@@ -283,7 +283,7 @@ fn is_well(builder: &PlanBuilder<'_>, bridge: Address) -> bool {
 }
 
 /// Whether a bridge has all that a replica had at `since`, when it received nothing more. One with other data copies it anyway.
-fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<Facts>, since: Instant) -> bool {
+fn has_as_much(builder: &mut PlanBuilder<'_>, bridge: Address, replica: &Arc<InstanceInfo>, since: Instant) -> bool {
     let Some(run_id): Option<RunId> = builder.facts(bridge).map(|(facts, _)| facts.run_id.clone()) else {
         return false;
     };

@@ -21,7 +21,7 @@ pub(super) mod waiting;
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Facts, KeyCount, Lineage, Member, Role, Sighting};
+use cfgserver_model::{Address, InstanceInfo, KeyCount, Lineage, Member, Role, Sighting};
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{copied_other_data, related, same_replid};
@@ -33,7 +33,7 @@ use crate::planner::{Purpose, Unfit};
 pub(super) struct Replica<'a> {
     pub(super) address: Address,
     pub(super) member: &'a Member,
-    pub(super) facts: &'a Facts,
+    pub(super) facts: &'a InstanceInfo,
 }
 
 /// How good the data of a member is, the best first.
@@ -114,7 +114,7 @@ fn check_copy(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Result<(), Unf
     if freshness::followed_to_the_end(builder, facts) || has_all_written(builder, facts) {
         return Ok(());
     }
-    if facts.offset() <= Facts::NO_OFFSET && !has_recorded_copy(member, facts) {
+    if facts.offset() <= InstanceInfo::NO_OFFSET && !has_recorded_copy(member, facts) {
         return Err(Unfit::NothingReceived);
     }
     let group_has_keys = builder.group.primary_member().is_some_and(|primary| primary.non_empty);
@@ -153,7 +153,7 @@ pub(super) fn recent_key_counts(builder: &PlanBuilder<'_>) -> Vec<KeyCount> {
 }
 
 /// Whether the replica has all that the primary was last seen to have, even if that is nothing.
-fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+fn has_all_written(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let group = builder.group;
     let primary = builder
         .facts(group.primary)
@@ -166,7 +166,7 @@ fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
         };
         // Without keys it must be past the offset at which the primary had some.
         let has_all = match facts.keys == 0 && primary.keys > 0 {
-            true => facts.offset() > primary.primary_offset.max(Facts::NO_OFFSET),
+            true => facts.offset() > primary.primary_offset.max(InstanceInfo::NO_OFFSET),
             false => facts.offset() >= primary.primary_offset,
         };
         has_all && is_same_stream && primary.role == Role::Primary
@@ -175,7 +175,7 @@ fn has_all_written(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
 
 /// Whether the replica still has its recorded data, but no offset: it loaded its append-only file, or lost its primary
 /// before the first byte of a new copy, for which Redis before 7.0 resets the offset.
-fn has_recorded_copy(member: &Member, facts: &Facts) -> bool {
+fn has_recorded_copy(member: &Member, facts: &InstanceInfo) -> bool {
     let stream = |lineage: &Option<Lineage>| lineage.as_ref().map(|lineage| lineage.replid.clone());
     facts.keys > 0 && stream(&member.lineage) == stream(&facts.lineage)
 }

@@ -13,13 +13,13 @@ use cfgserver_model::{
 use crate::detection::Judgement;
 use crate::planner::candidates::selection::{Purpose, Selection, select};
 use crate::planner::safety::returning_link::awaits_primary_until;
-use crate::planner::{HeldBack, Memory, Scene, has_the_only_keys, held_back};
+use crate::planner::{HeldBack, PlannerInput, PlannerState, has_the_only_keys, held_back};
 
 /// The vote of each node of the electorate about the primary; `None` if there is no fresh one.
 pub type Voices = BTreeMap<NodeId, Option<Judgement>>;
 
 /// The lines of the reply. Only the leader has `votes` and a filled `memory`.
-pub fn explain(scene: &Scene<'_>, memory: &Memory, voices: Option<&Voices>, now: Instant) -> Vec<String> {
+pub fn explain(scene: &PlannerInput<'_>, memory: &PlannerState, voices: Option<&Voices>, now: Instant) -> Vec<String> {
     let group = scene.group;
     let selection = select(scene, memory, purpose(scene, memory), now);
     let mut lines = vec![format!(
@@ -64,7 +64,7 @@ pub fn explain(scene: &Scene<'_>, memory: &Memory, voices: Option<&Voices>, now:
 }
 
 /// Why an automatic failover is held back. Without a replica, the brake is not what has to be repaired.
-fn held(scene: &Scene<'_>, selection: &Selection) -> Option<HeldBack> {
+fn held(scene: &PlannerInput<'_>, selection: &Selection) -> Option<HeldBack> {
     match held_back(scene.group, scene.times) {
         Some(HeldBack::Braked(_)) if scene.outage_agreed() && selection.chosen.is_none() => {
             Some(HeldBack::NoGoodReplica)
@@ -75,7 +75,7 @@ fn held(scene: &Scene<'_>, selection: &Selection) -> Option<HeldBack> {
 }
 
 /// The purpose of a failover if it began now.
-fn purpose(scene: &Scene<'_>, memory: &Memory) -> Purpose {
+fn purpose(scene: &PlannerInput<'_>, memory: &PlannerState) -> Purpose {
     match memory.emptied_at() {
         Some(since) => Purpose::Returned { since },
         None if scene.alarm() => Purpose::Outage,
@@ -83,7 +83,7 @@ fn purpose(scene: &Scene<'_>, memory: &Memory) -> Purpose {
     }
 }
 
-fn state(scene: &Scene<'_>) -> String {
+fn state(scene: &PlannerInput<'_>) -> String {
     let group = scene.group;
     match &group.outage {
         Some(outage) => format!("the primary is down, agreed {} ago", span(ago(scene, outage.since.0))),
@@ -97,7 +97,7 @@ fn state(scene: &Scene<'_>) -> String {
 }
 
 /// Why this node does not know the state of a primary that replies.
-fn unknown_to_node(scene: &Scene<'_>) -> Option<String> {
+fn unknown_to_node(scene: &PlannerInput<'_>) -> Option<String> {
     let sighting = scene.sightings.get(&scene.group.primary)?;
     if sighting.locked {
         return Some(
@@ -110,7 +110,7 @@ fn unknown_to_node(scene: &Scene<'_>) -> Option<String> {
     ))
 }
 
-fn open_failover(scene: &Scene<'_>, failover: &Failover) -> String {
+fn open_failover(scene: &PlannerInput<'_>, failover: &Failover) -> String {
     let stage = match &failover.stage {
         Stage::Promote => "is being promoted".to_owned(),
         Stage::Undo { .. } => "is not promoted, and the old primary gets its role and its writes back".to_owned(),
@@ -125,7 +125,7 @@ fn open_failover(scene: &Scene<'_>, failover: &Failover) -> String {
     format!("failover {epoch}, opened {since} ago: {candidate} {stage}")
 }
 
-fn next_attempt(scene: &Scene<'_>, memory: &Memory, selection: &Selection, now: Instant) -> String {
+fn next_attempt(scene: &PlannerInput<'_>, memory: &PlannerState, selection: &Selection, now: Instant) -> String {
     let group = scene.group;
     if group.failover.is_some() {
         return "after the failover in progress".to_owned();
@@ -169,7 +169,7 @@ fn next_attempt(scene: &Scene<'_>, memory: &Memory, selection: &Selection, now: 
     }
 }
 
-fn votes(scene: &Scene<'_>, voices: Option<&Voices>) -> String {
+fn votes(scene: &PlannerInput<'_>, voices: Option<&Voices>) -> String {
     let quorum = scene.group.config.quorum;
     if voices.is_none() {
         return format!("votes: known to the leader only; quorum {quorum}");
@@ -184,7 +184,7 @@ fn votes(scene: &Scene<'_>, voices: Option<&Voices>) -> String {
     format!("votes: {down} down, {up} up of {nodes} nodes; quorum {quorum}{few}")
 }
 
-fn of_node(scene: &Scene<'_>, node: NodeId, voice: Option<Judgement>) -> String {
+fn of_node(scene: &PlannerInput<'_>, node: NodeId, voice: Option<Judgement>) -> String {
     let verdict = match voice {
         Some(Judgement::Down) => "down",
         Some(Judgement::Up) => "up",
@@ -202,7 +202,7 @@ fn of_node(scene: &Scene<'_>, node: NodeId, voice: Option<Judgement>) -> String 
     format!("node {node}{leads}: {verdict}; reaches {reach}")
 }
 
-fn seen(scene: &Scene<'_>, address: Address, now: Instant) -> String {
+fn seen(scene: &PlannerInput<'_>, address: Address, now: Instant) -> String {
     let Some(sighting) = scene.sightings.get(&address) else {
         return "not seen yet".to_owned();
     };
@@ -236,7 +236,7 @@ fn fitness(selection: &Selection, address: Address) -> String {
 }
 
 /// What a former primary had alone when it came back.
-fn lost_writes(scene: &Scene<'_>, known: &LostWrites) -> String {
+fn lost_writes(scene: &PlannerInput<'_>, known: &LostWrites) -> String {
     let since = span(ago(scene, known.at.0));
     let saved = known.saved.as_ref();
     let saved = saved.map_or_else(String::new, |saved| {
@@ -253,7 +253,7 @@ fn lost_writes(scene: &Scene<'_>, known: &LostWrites) -> String {
     )
 }
 
-fn last_abort(scene: &Scene<'_>, abort: &Abort) -> String {
+fn last_abort(scene: &PlannerInput<'_>, abort: &Abort) -> String {
     let why = match &abort.fault {
         Fault::NoGoodReplica => "no replica could be promoted",
         Fault::Candidate(why) | Fault::Primary(why) => why,
@@ -272,7 +272,7 @@ fn last_abort(scene: &Scene<'_>, abort: &Abort) -> String {
     )
 }
 
-fn last_switch(scene: &Scene<'_>, switch: &Switch) -> String {
+fn last_switch(scene: &PlannerInput<'_>, switch: &Switch) -> String {
     let since = span(ago(scene, switch.at.0));
     let cause = if switch.automatic {
         "automatic"
@@ -282,7 +282,7 @@ fn last_switch(scene: &Scene<'_>, switch: &Switch) -> String {
     format!("last switch {since} ago: {} to {}, {cause}", switch.from, switch.to)
 }
 
-fn ago(scene: &Scene<'_>, at: u64) -> Age {
+fn ago(scene: &PlannerInput<'_>, at: u64) -> Age {
     scene.times.log.0.saturating_sub(at)
 }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Facts, HostName, Member, Role};
+use cfgserver_model::{Address, HostName, InstanceInfo, Member, Role};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
@@ -50,7 +50,7 @@ fn follow_sources(builder: &mut PlanBuilder<'_>) -> Option<Command> {
     None
 }
 
-fn add_source(builder: &mut PlanBuilder<'_>, replica: &Facts) -> Option<Command> {
+fn add_source(builder: &mut PlanBuilder<'_>, replica: &InstanceInfo) -> Option<Command> {
     let (known, elsewhere) = (builder.group, builder.scene.elsewhere);
     let (group, on) = builder.target();
     let is_free = |address: &Address| elsewhere.address(group, *address).is_none() && !elsewhere.is_keeper(*address);

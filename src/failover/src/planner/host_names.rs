@@ -15,14 +15,14 @@ mod moves;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, Age, Facts, Group, Host, HostName, Instant, Member, RunId};
+use cfgserver_model::{Address, Age, Group, Host, HostName, InstanceInfo, Instant, Member, RunId};
 use cfgserver_state::Command;
 pub(super) use listed::claim_listed;
 pub use moves::Holder;
 
+use crate::planner::Action;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{of_group_lineage, same_replid};
-use crate::planner::{Action, Memory, Scene};
 
 /// Period of lookups for a healthy member.
 const CALM_MS: Age = 10_000;
@@ -48,11 +48,11 @@ pub(super) struct Lookup {
     /// Its result; `None` if the name could not be resolved.
     pub(super) found: Option<FoundHost>,
     /// The process at the address of the member when the last lookup began. The result says nothing about a later one.
-    about: Option<RunId>,
+    pub(super) about: Option<RunId>,
     /// When the first lookup about that process began.
-    about_since: Instant,
+    pub(super) about_since: Instant,
     /// The process for the lookup that is under way.
-    asked_about: Option<RunId>,
+    pub(super) asked_about: Option<RunId>,
 }
 
 impl Lookup {
@@ -61,7 +61,7 @@ impl Lookup {
     }
 
     /// Whether the lookup began while this process had the address of the member, or found it behind the name.
-    fn is_about(&self, facts: &Facts) -> bool {
+    fn is_about(&self, facts: &InstanceInfo) -> bool {
         let there = self.found.as_ref().and_then(|found| found.there.as_ref());
         self.about.as_ref() == Some(&facts.run_id) || there.is_some_and(|(_, there)| there.run_id == facts.run_id)
     }
@@ -72,37 +72,10 @@ pub struct FoundHost {
     /// The addresses of the name; not empty. The first one counts if none of them is known.
     pub ips: Vec<IpAddr>,
     /// The instance at the first address, if the member is recorded at none of them, or the host is an IP address.
-    pub there: Option<(Address, Facts)>,
+    pub there: Option<(Address, InstanceInfo)>,
 }
 
-impl Memory {
-    pub(super) fn lookup_started(&mut self, scene: &Scene<'_>, host: &Host, port: u16, now: Instant) {
-        let member = member_named(scene.group, host, port);
-        let seen = member.and_then(|address| self.newest_facts(scene, address));
-        let lookup = self.lookups.entry((host.clone(), port)).or_default();
-        (lookup.asked_at, lookup.under_way) = (now, true);
-        lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
-    }
-
-    /// Records the result of a lookup; `None` if the name could not be resolved. Returns whether that differs from the
-    /// last lookup.
-    pub fn looked(&mut self, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
-        let lookup = self.lookups.entry((host.clone(), port)).or_default();
-        let could = lookup.found.is_some() || lookup.answered_at.is_none();
-        let can = found.is_some();
-        (lookup.under_way, lookup.answered_at, lookup.found) = (false, Some(now), found);
-        if lookup.about != lookup.asked_about {
-            (lookup.about, lookup.about_since) = (lookup.asked_about.take(), lookup.asked_at);
-        }
-        could != can
-    }
-
-    fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&Lookup> {
-        self.lookups.get(&(host.into(), port))
-    }
-}
-
-fn member_named(group: &Group, host: &Host, port: u16) -> Option<Address> {
+pub(super) fn member_named(group: &Group, host: &Host, port: u16) -> Option<Address> {
     match host {
         Host::Name(name) => group.member_named(name, port),
         Host::Ip(_) => None,
@@ -213,7 +186,12 @@ fn is_looking_up(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Whether another process than the recorded one has the address of a named member, and neither the name nor its replication shows that
 /// it is the member: the address may belong to another pod by now.
-pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+pub(super) fn address_in_doubt(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    member: &Member,
+    facts: &InstanceInfo,
+) -> bool {
     let host = builder.group.hosts.get(&address);
     let Some(host) = host.filter(|_| member.was_restarted(facts) && builder.scene.elsewhere.resolves_names()) else {
         return false;
@@ -229,7 +207,7 @@ pub(super) fn address_in_doubt(builder: &PlanBuilder<'_>, address: Address, memb
 
 /// Whether the process replicates from a member, or a recorded replica does from it. A restart from an append-only file leaves no other
 /// evidence.
-fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> bool {
+fn is_attached(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> bool {
     let is_its_replica = |(other, member): (&Address, &Member)| {
         builder.facts(*other).is_some_and(|(replica, _)| {
             let is_in_sync = replica.primary_link_up && same_replid(replica.lineage.as_ref(), facts.lineage.as_ref());

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Age, Facts, Instant};
+use cfgserver_model::{Address, Age, InstanceInfo, Instant};
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::sources::{Source, may_copy_primary, order_to_copy};
-use crate::planner::{Scene, maintenance};
+use crate::planner::{PlannerInput, maintenance};
 
 /// How long a replica may be without a link to its keeper. After a cut it goes on there, where the primary has forgotten the rest.
 pub(super) const UNLINKED_MS: Age = 15_000;
@@ -19,7 +19,7 @@ const RETRY_MS: Age = 5_000;
 
 /// The replicas that have been without a link to their keeper for too long, while that is well. `since` says when it was lost.
 pub(super) fn refused(
-    scene: &Scene<'_>,
+    scene: &PlannerInput<'_>,
     since: &BTreeMap<Address, Instant>,
     now: Instant,
 ) -> impl Iterator<Item = Address> {
@@ -31,7 +31,7 @@ pub(super) fn refused(
 }
 
 /// Whether a replica is told to copy a keeper that passes nothing on to the group any more: the link may well be up.
-fn follows_former(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+fn follows_former(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let source = builder.group.source_outside(facts);
     source.is_some_and(|source| builder.scene.elsewhere.is_keeper(source))
 }
@@ -91,9 +91,9 @@ mod tests {
     use cfgserver_model::{Automatic, Role};
 
     use super::*;
-    use crate::planner::memory::OrderMemory;
+    use crate::planner::state::OrderMemory;
     use crate::planner::testing::scene;
-    use crate::planner::{Action, Elsewhere, Memory, Order};
+    use crate::planner::{Action, FleetLookup, Order, PlannerState};
 
     const NOW: Instant = Instant(100_000);
     const PRIMARY: Address = ADDRESSES[0];
@@ -105,7 +105,7 @@ mod tests {
 
     struct Regions(&'static str);
 
-    impl Elsewhere for Regions {
+    impl FleetLookup for Regions {
         fn region(&self, address: Address) -> &str {
             if address == ABROAD { self.0 } else { "bj" }
         }
@@ -124,7 +124,7 @@ mod tests {
         (replica.primary, replica.primary_link_up) = (Some(KEEPER), false);
         (replica.primary_host, replica.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
         let sightings = BTreeMap::from([(ABROAD, seen_up(replica, NOW))]);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             elsewhere: &Regions("nj"),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     /// The instance that a replica in `region` is told to follow.
-    fn ordered(region: &'static str, keeper: Option<Address>, change: fn(&mut Facts)) -> Option<Address> {
+    fn ordered(region: &'static str, keeper: Option<Address>, change: fn(&mut InstanceInfo)) -> Option<Address> {
         ordered_while(Automatic::On, region, keeper, change)
     }
 
@@ -143,7 +143,7 @@ mod tests {
         automatic: Automatic,
         region: &'static str,
         keeper: Option<Address>,
-        change: fn(&mut Facts),
+        change: fn(&mut InstanceInfo),
     ) -> Option<Address> {
         let mut group = group();
         group.config.automatic = automatic;
@@ -152,7 +152,7 @@ mod tests {
         let mut replica = facts("b", Role::Replica);
         (replica.primary, replica.primary_host) = (Some(PRIMARY), PRIMARY.ip.to_string());
         change(&mut replica);
-        let mut memory = Memory::new(Instant(0));
+        let mut memory = PlannerState::new(Instant(0));
         memory.info_read(ABROAD, Ok(replica.clone()), NOW);
         let last = OrderMemory {
             order: Order::Follow {
@@ -169,7 +169,7 @@ mod tests {
             (PRIMARY, seen_up(facts("a", Role::Primary), NOW)),
             (ABROAD, seen_up(replica, NOW)),
         ]);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             elsewhere: &Regions(region),
@@ -192,9 +192,9 @@ mod tests {
         assert_eq!(ordered("nj", Some(KEEPER), |_| {}), Some(KEEPER));
         assert_eq!(ordered("nj", None, |_| {}), None);
         assert_eq!(ordered("bj", Some(KEEPER), |_| {}), None, "it is beside the primary");
-        let copying = |facts: &mut Facts| facts.sync_in_progress = true;
+        let copying = |facts: &mut InstanceInfo| facts.sync_in_progress = true;
         assert_eq!(ordered("nj", Some(KEEPER), copying), None, "its copy would begin anew");
-        let follows = |facts: &mut Facts| {
+        let follows = |facts: &mut InstanceInfo| {
             facts.primary = Some(KEEPER);
             (facts.primary_host, facts.primary_port) = (KEEPER.ip.to_string(), KEEPER.port);
         };

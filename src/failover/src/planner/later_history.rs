@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Facts, Member, Role};
+use cfgserver_model::{Address, InstanceInfo, Member, Role};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{evidence, same_replid};
 
 /// Records the history that the primary had before its restart, by the replica with most of it.
-pub(super) fn record(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Command> {
+pub(super) fn record(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Command> {
     let group = builder.group;
     let recorded = group.primary_member()?;
     if primary.role != Role::Primary || !recorded.was_restarted(primary) {
@@ -51,7 +51,7 @@ pub(super) fn record(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Comma
 
 /// INFO of a replica that has keys, was in sync with a process at the address of the primary, and has lost it. The source of a replica
 /// behind a keeper may have been another primary, which still runs.
-fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<Facts>> {
+fn has_lost_primary(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> Option<Arc<InstanceInfo>> {
     let group = builder.group;
     let (facts, _) = builder.facts(address).filter(|_| builder.sees_up(address))?;
     let follows = facts.role == Role::Replica && facts.primary == Some(group.primary);
@@ -71,12 +71,12 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{Action, Memory, Scene, plan};
+    use crate::planner::{Action, PlannerInput, PlannerState, plan};
 
     const NOW: Instant = Instant(1_000_000);
 
     /// Whether the planner promotes the replica of a restored group, whose primary is back with a snapshot from before the backup.
-    fn is_promoted(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
+    fn is_promoted(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
         let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("copied again", Role::Replica));
         (primary.primary_offset, primary.second_offset) = (50, 51);
         let lineage = |replid: &str, replid2: Option<&str>| Lineage {
@@ -92,9 +92,9 @@ mod tests {
         let seen = ADDRESSES
             .into_iter()
             .zip([primary, replica].map(|facts| seen_up(facts, NOW)));
-        let (sightings, mut memory) = (BTreeMap::from_iter(seen), Memory::new(NOW));
+        let (sightings, mut memory) = (BTreeMap::from_iter(seen), PlannerState::new(NOW));
         for _ in 0..5 {
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &group,
                 sightings: &sightings,
                 ..scene()
@@ -116,7 +116,7 @@ mod tests {
     fn a_replica_with_a_history_from_after_the_backup_replaces_a_primary_that_is_back_with_less() {
         assert!(is_promoted(|_, _, _| {}));
         assert!(is_promoted(|primary, _, _| primary.keys = 0), "it is back empty");
-        let seen_during_the_outage = |_: &mut Facts, replica: &mut Facts, known: &mut Member| {
+        let seen_during_the_outage = |_: &mut InstanceInfo, replica: &mut InstanceInfo, known: &mut Member| {
             (known.run_id, known.lineage, known.synced) =
                 (Some(replica.run_id.clone()), replica.lineage.clone(), false);
         };

@@ -115,16 +115,16 @@ mod tests {
     use super::*;
     use crate::detection::Tally;
     use crate::planner::testing::scene;
-    use crate::planner::{Memory, Scene};
+    use crate::planner::{PlannerInput, PlannerState};
 
     const TOOK_OVER: Instant = Instant(1_000_000);
 
     /// Which node should lead when node 2 reaches the candidate and node 1, the leader, does not.
-    fn handover(memory: &Memory, now: Instant) -> Handover {
+    fn handover(memory: &PlannerState, now: Instant) -> Handover {
         let (group, sightings) = (group(), BTreeMap::new());
         let mut tally = Tally::default();
         tally.reach.insert(2, [ADDRESSES[1]].into());
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             tally: &tally,
@@ -146,12 +146,12 @@ mod tests {
             let mut tally = Tally::default();
             tally.reach.insert(2, [ADDRESSES[1]].into());
             tally.fit.insert(2, fit);
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &group,
                 tally: &tally,
                 ..scene()
             };
-            let memory = Memory::new(TOOK_OVER);
+            let memory = PlannerState::new(TOOK_OVER);
             node_with_candidates(&PlanBuilder::new(&scene, &memory, TOOK_OVER.plus(60_000)), &selection)
         };
         assert!(matches!(handover([ADDRESSES[1]].into()), Handover::Node(2)));
@@ -160,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_cool_down_begins_anew_when_leadership_was_offered_for_any_group() {
-        let mut memory = Memory::new(TOOK_OVER);
+        let mut memory = PlannerState::new(TOOK_OVER);
         let due = TOOK_OVER.plus(COOL_DOWN_MS);
         assert!(matches!(handover(&memory, TOOK_OVER), Handover::NotBefore(at) if at == due));
         assert!(matches!(handover(&memory, due), Handover::Node(2)));

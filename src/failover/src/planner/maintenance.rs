@@ -9,18 +9,18 @@ use cfgserver_model::Age;
 use crate::planner::candidates::selection::Selection;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::stages::no_failover;
-use crate::planner::{Scene, adopt, keepers, record_members};
+use crate::planner::{PlannerInput, adopt, keepers, record_members};
 
 /// How often the wall clock is read again, because it may be corrected before maintenance ends.
 const CLOCK_READ_AGAIN_MS: Age = 10_000;
 
 /// Whether a failover is due, but automatic failover is off. `is_replaceable`: the primary was demoted, or has lost its data.
-pub(super) fn holds_back(scene: &Scene<'_>, is_replaceable: bool) -> bool {
+pub(super) fn holds_back(scene: &PlannerInput<'_>, is_replaceable: bool) -> bool {
     is_on(scene) && (scene.outage_agreed() || is_replaceable)
 }
 
 /// Whether automatic failover is off now.
-pub(super) fn is_on(scene: &Scene<'_>) -> bool {
+pub(super) fn is_on(scene: &PlannerInput<'_>) -> bool {
     scene.group.config.automatic.is_off(scene.times.wall)
 }
 

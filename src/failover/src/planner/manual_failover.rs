@@ -9,7 +9,7 @@ use cfgserver_state::{Command, EVIDENCE_LEVEL};
 use crate::planner::candidates::selection::{Purpose, judge, select};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::accept_as_candidate;
-use crate::planner::{Action, Memory, Scene, maintenance};
+use crate::planner::{Action, PlannerInput, PlannerState, maintenance};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailoverOptions {
@@ -43,8 +43,8 @@ pub enum FailoverRefusal {
 /// Plans commit 1 of an operator's failover, and opens the connections for its orders. Votes and the brake on flapping
 /// do not hold it back. If the candidate has to be recorded first, that is the only action, and the request must be planned again.
 pub fn plan_manual_failover(
-    scene: &Scene<'_>,
-    memory: &Memory,
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
     options: FailoverOptions,
     now: Instant,
 ) -> Result<Vec<Action>, FailoverRefusal> {
@@ -115,8 +115,8 @@ pub fn plan_manual_failover(
 }
 
 fn choose(
-    scene: &Scene<'_>,
-    memory: &Memory,
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
     options: FailoverOptions,
     now: Instant,
 ) -> Result<(Address, RunId), FailoverRefusal> {
@@ -141,8 +141,8 @@ fn choose(
 
 /// The process at an address, if it can be promoted.
 fn fit(
-    scene: &Scene<'_>,
-    memory: &Memory,
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
     purpose: Purpose,
     to: Address,
     now: Instant,
@@ -153,7 +153,7 @@ fn fit(
 
 /// Checks that the primary can step down. Before Redis 6.2 it cannot: CLIENT PAUSE holds back every request there, also
 /// the order to step down, and releases waiting writes before it.
-fn check_primary(scene: &Scene<'_>, memory: &Memory, now: Instant) -> Result<(), FailoverRefusal> {
+fn check_primary(scene: &PlannerInput<'_>, memory: &PlannerState, now: Instant) -> Result<(), FailoverRefusal> {
     let primary = scene.group.primary;
     let there = scene.takes_orders(primary, now);
     let Some((facts, _)) = memory.newest_facts(scene, primary).filter(|_| there) else {
@@ -182,7 +182,7 @@ fn check_primary(scene: &Scene<'_>, memory: &Memory, now: Instant) -> Result<(),
 }
 
 /// The replicas that SENTINEL RESET forgets: Down for this node and out of reach of orders, or quarantined.
-pub fn unreachable(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
+pub fn unreachable(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
     let down = |address: &Address| is_down(address) && !scene.takes_orders(*address, now);
     scene

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cfgserver_model::{Address, Age, Facts, Host, HostName, Instant, NodeId, Role, RunId};
+use cfgserver_model::{Address, Age, Host, HostName, InstanceInfo, Instant, NodeId, Role, RunId};
 use cfgserver_state::Command;
 
 /// The next actions for a group, and when to plan again if nothing changes before.
@@ -92,7 +92,7 @@ impl Order {
     }
 
     /// Whether INFO shows that the order was carried out. It does not show pauses.
-    pub fn shows_in(&self, facts: &Facts) -> bool {
+    pub fn shows_in(&self, facts: &InstanceInfo) -> bool {
         match self {
             Self::Promote => facts.role == Role::Primary,
             Self::Follow { primary, host, .. } => {
@@ -139,7 +139,7 @@ impl fmt::Display for Order {
     }
 }
 
-fn follows(facts: &Facts, primary: Address, host: Option<&HostName>) -> bool {
+fn follows(facts: &InstanceInfo, primary: Address, host: Option<&HostName>) -> bool {
     let same_host = |host: &HostName| host.as_str().eq_ignore_ascii_case(&facts.primary_host);
     let by_name = host.is_some_and(same_host) && facts.primary_port == primary.port;
     // The primary behind a keeper stands for that in `primary`.

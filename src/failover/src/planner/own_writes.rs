@@ -1,6 +1,6 @@
 //! Where the history of a stray or former primary leaves that of its group: what it has written from there on, it has alone.
 
-use cfgserver_model::{Address, Facts, Fork, Group, Relation, Revision, Switch, Timelines, Timestamp};
+use cfgserver_model::{Address, Fork, Group, InstanceInfo, Relation, Revision, Switch, Timelines, Timestamp};
 
 use crate::planner::data::estimate::LONG_AGO_MS;
 use crate::planner::data::missing_keys::is_only_pings;
@@ -26,7 +26,13 @@ impl OwnWrites {
 }
 
 /// The writes that an instance which is a master has alone. `primary` are the facts of the committed primary.
-pub fn own_writes(group: &Group, address: Address, own: &Facts, primary: Option<&Facts>, wall: Timestamp) -> OwnWrites {
+pub fn own_writes(
+    group: &Group,
+    address: Address,
+    own: &InstanceInfo,
+    primary: Option<&InstanceInfo>,
+    wall: Timestamp,
+) -> OwnWrites {
     let Some(its) = own.lineage.as_ref() else {
         let from = Err("Redis before 4.0 has no history that can be compared");
         return OwnWrites { from, switch: None };
@@ -93,7 +99,7 @@ pub struct Surplus {
 }
 
 /// What a replica has alone; `None` if it has nothing, or its INFO shows no position in the history of the group.
-pub fn surplus_of_replica(group: &Group, own: &Facts, primary: Option<&Facts>) -> Option<Surplus> {
+pub fn surplus_of_replica(group: &Group, own: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<Surplus> {
     let (end, present) = own.position().zip(group.primary_lineage())?;
     if own.keys == 0 || end.replid == present.replid {
         return None;
@@ -102,7 +108,7 @@ pub fn surplus_of_replica(group: &Group, own: &Facts, primary: Option<&Facts>) -
     let switch = group.switches.iter().rev().find(has_left_it);
     // INFO of the primary may be from before its promotion.
     let seen = primary
-        .and_then(Facts::position)
+        .and_then(InstanceInfo::position)
         .filter(|at| at.replid == present.replid);
     let recorded = || Some(switch?.fork.as_ref()?.position());
     let timelines = Timelines::of(group, primary.into_iter().chain([own]));
@@ -114,7 +120,7 @@ pub fn surplus_of_replica(group: &Group, own: &Facts, primary: Option<&Facts>) -
             Relation::Unknown => None,
         });
     // Servers without run ids show no forks at all.
-    let may_have_some = own.run_id.is_drawn() && end.offset > Facts::NO_OFFSET;
+    let may_have_some = own.run_id.is_drawn() && end.offset > InstanceInfo::NO_OFFSET;
     let has_some = bytes.map_or(may_have_some, |bytes| !is_only_pings(bytes, 0));
     let switch = switch.map(|switch| switch.revision);
     has_some.then_some(Surplus { switch, bytes })
@@ -128,12 +134,12 @@ mod tests {
 
     use super::*;
 
-    fn primary(replid: &str, replid2: Option<&str>, second_offset: u64) -> Facts {
+    fn primary(replid: &str, replid2: Option<&str>, second_offset: u64) -> InstanceInfo {
         let lineage = Lineage {
             replid: replid.into(),
             replid2: replid2.map(Into::into),
         };
-        Facts {
+        InstanceInfo {
             lineage: Some(lineage),
             second_offset,
             uptime_s: 5_000,
@@ -161,8 +167,8 @@ mod tests {
 
     fn own(
         switches: Vec<Switch>,
-        own: &Facts,
-        of_primary: &Facts,
+        own: &InstanceInfo,
+        of_primary: &InstanceInfo,
     ) -> (Result<(String, u64), &'static str>, Option<Revision>) {
         let group = Group { switches, ..group() };
         let found = own_writes(&group, ADDRESSES[0], own, Some(of_primary), Timestamp(10_001_000));
@@ -229,7 +235,7 @@ mod tests {
     #[test]
     fn a_restarted_primary_has_lost_its_history() {
         let second = primary("second", Some("first"), 101);
-        let restarted = Facts {
+        let restarted = InstanceInfo {
             run_id: RunId::new("restarted"),
             ..primary("fresh", Some("first"), 150)
         };
@@ -237,7 +243,7 @@ mod tests {
         assert_eq!(own(switches(), &restarted, &second), (Err("it was restarted"), Some(5)));
         let other = primary("fresh", None, 0);
         assert_eq!(own(switches(), &other, &second).1, None);
-        let old = Facts { lineage: None, ..other };
+        let old = InstanceInfo { lineage: None, ..other };
         assert!(own(switches(), &old, &second).0.unwrap_err().contains("4.0"));
     }
 }

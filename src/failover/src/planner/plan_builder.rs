@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Facts, Group, GroupId, Instant, LinkState, Revision, RunId, Sighting};
+use cfgserver_model::{Address, Group, GroupId, InstanceInfo, Instant, LinkState, Revision, RunId, Sighting};
 use cfgserver_state::Command;
 
-use crate::planner::memory::{Attempt, FailedCandidate, LinkMemory, OrderMemory};
 use crate::planner::safety::order_guard::broken_rule;
-use crate::planner::{Action, FailoverPlan, LinkFault, Memory, Order, Scene};
+use crate::planner::state::{Attempt, FailedCandidate, LinkMemory, OrderMemory};
+use crate::planner::{Action, FailoverPlan, LinkFault, Order, PlannerInput, PlannerState};
 
 pub(super) struct PlanBuilder<'a> {
-    pub(super) scene: &'a Scene<'a>,
+    pub(super) scene: &'a PlannerInput<'a>,
     pub(super) group: &'a Group,
-    pub(super) memory: &'a Memory,
+    pub(super) memory: &'a PlannerState,
     pub(super) now: Instant,
     actions: Vec<Action>,
     wake_at: Option<Instant>,
@@ -24,7 +24,7 @@ pub(super) enum LinkView {
     /// Open to the expected process.
     Ready {
         /// The last INFO that was read on it.
-        facts: Arc<Facts>,
+        facts: Arc<InstanceInfo>,
         facts_at: Instant,
         /// An INFO request is outstanding.
         reading: bool,
@@ -47,7 +47,7 @@ pub(super) enum OrderView<'a> {
 }
 
 impl<'a> PlanBuilder<'a> {
-    pub(super) fn new(scene: &'a Scene<'a>, memory: &'a Memory, now: Instant) -> Self {
+    pub(super) fn new(scene: &'a PlannerInput<'a>, memory: &'a PlannerState, now: Instant) -> Self {
         Self {
             scene,
             group: scene.group,
@@ -77,7 +77,7 @@ impl<'a> PlanBuilder<'a> {
         (self.group.id, self.group.version)
     }
 
-    /// The state of the open failover. [`Memory::observe`] must have run for its stage.
+    /// The state of the open failover. [`PlannerState::observe`] must have run for its stage.
     pub(super) fn attempt(&self) -> Attempt {
         let attempt = self.memory.attempt;
         assert!(attempt.is_some(), "a stage is planned only after it was observed");
@@ -128,7 +128,7 @@ impl<'a> PlanBuilder<'a> {
     }
 
     /// The newest INFO of an instance.
-    pub(super) fn facts(&self, address: Address) -> Option<(Arc<Facts>, Instant)> {
+    pub(super) fn facts(&self, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
         self.memory.newest_facts(self.scene, address)
     }
 

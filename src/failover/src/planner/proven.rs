@@ -4,7 +4,7 @@
 //! A former primary that was cut off during the switch still is a master with the data of the group. So the others are looked at
 //! first: one that has gone on with its history, as a master, is the primary since.
 
-use cfgserver_model::{Address, Age, Facts, Group, Member, Role, Verdict};
+use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, Role, Verdict};
 use cfgserver_state::Command;
 
 use crate::planner::adopt::adopt;
@@ -60,7 +60,7 @@ fn others_seen(builder: &PlanBuilder<'_>) -> bool {
 }
 
 /// The only other master that was a replica of this primary, and was promoted since the backup.
-fn successor(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Address> {
+fn successor(builder: &PlanBuilder<'_>, primary: &InstanceInfo) -> Option<Address> {
     let mut replicas = builder.group.replicas();
     let is_successor = |(address, member): &(&Address, &Member)| {
         let facts = builder.facts(**address).filter(|_| builder.sees_up(**address));
@@ -72,7 +72,7 @@ fn successor(builder: &PlanBuilder<'_>, primary: &Facts) -> Option<Address> {
 
 /// Whether a master has gone on with the history of the primary. One that was detached by hand has no replicas, and those of the primary
 /// have stayed.
-fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts, primary: &Facts) -> bool {
+fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo, primary: &InstanceInfo) -> bool {
     let has_replicas = |facts| is_followed(builder.group, facts);
     // The process on record can have left a timeline only by a promotion, also if the primary has restarted under a new id since.
     let recorded = builder.group.primary_lineage().filter(|_| !member.was_restarted(facts));
@@ -84,13 +84,13 @@ fn has_replaced(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts, prima
 }
 
 /// Whether instances of the group follow this one.
-fn is_followed(group: &Group, facts: &Facts) -> bool {
+fn is_followed(group: &Group, facts: &InstanceInfo) -> bool {
     let mut listed = facts.replicas.iter();
     listed.any(|line| group.members.contains_key(&line.address))
 }
 
 /// Whether the instance is a master with the data of the group. An instance that has left by plan is none.
-fn is_proven(group: &Group, facts: &Facts) -> bool {
+fn is_proven(group: &Group, facts: &InstanceInfo) -> bool {
     let Some(member) = group.primary_member() else {
         return false;
     };
@@ -111,10 +111,10 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{Action, Memory, Scene};
+    use crate::planner::{Action, PlannerInput, PlannerState};
 
     /// What is committed `after_ms` after the restore, about a group of two masters: the second one has gone on from the first.
-    fn planned(after_ms: Age, change: impl FnOnce(&mut Member, &mut [Option<Facts>; 2])) -> Option<Command> {
+    fn planned(after_ms: Age, change: impl FnOnce(&mut Member, &mut [Option<InstanceInfo>; 2])) -> Option<Command> {
         let restored_at = Instant(1_000_000);
         let now = restored_at.plus(after_ms);
         let (mut group, mut replica) = (group(), member("b"));
@@ -127,12 +127,12 @@ mod tests {
         group.members.insert(ADDRESSES[1], replica);
         let seen = ADDRESSES.into_iter().zip(seen);
         let sightings = seen.filter_map(|(address, facts)| Some((address, seen_up(facts?, now))));
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings.collect::<BTreeMap<_, _>>(),
             ..scene()
         };
-        let memory = Memory::new(restored_at);
+        let memory = PlannerState::new(restored_at);
         let mut builder = PlanBuilder::new(&scene, &memory, now);
         plan(&mut builder);
         builder.finish().actions.into_iter().find_map(|action| match action {
@@ -147,14 +147,14 @@ mod tests {
         let adopted = |command| matches!(command, Some(Command::Adopt { primary, .. }) if primary == ADDRESSES[1]);
         let proven = |command| matches!(command, Some(Command::Prove { .. }));
         assert!(adopted(planned(0, |_, _| {})));
-        let unseen = |_: &mut Member, seen: &mut [Option<Facts>; 2]| seen[1] = None;
+        let unseen = |_: &mut Member, seen: &mut [Option<InstanceInfo>; 2]| seen[1] = None;
         assert!(planned(0, unseen).is_none(), "it may have replaced the primary");
         assert!(proven(planned(OTHERS_SEEN_WITHIN_MS, unseen)));
         assert!(
             proven(planned(0, |member, _| member.promoted = true)),
             "a person did that before the backup"
         );
-        let replica = |facts: &mut Option<Facts>| {
+        let replica = |facts: &mut Option<InstanceInfo>| {
             let line = |address| ReplicaLine { address, offset: 1 };
             facts.as_mut().unwrap().replicas = ADDRESSES[..2].iter().copied().map(line).collect();
         };
@@ -163,18 +163,18 @@ mod tests {
             "it was detached by hand: the replicas have stayed"
         );
         assert!(adopted(planned(0, |_, seen| seen.iter_mut().for_each(replica))));
-        let other_data = |facts: &mut Facts| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
+        let other_data = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
         assert!(proven(planned(0, |_, seen| other_data(seen[1].as_mut().unwrap()))));
     }
 
     #[test]
     fn a_primary_proves_itself_by_its_role_and_its_data() {
-        let proven = |run_id: &str, change: fn(&mut Facts)| {
+        let proven = |run_id: &str, change: fn(&mut InstanceInfo)| {
             let mut facts = facts(run_id, Role::Primary);
             change(&mut facts);
             is_proven(&group(), &facts)
         };
-        let other_data = |facts: &mut Facts| facts.lineage.as_mut().unwrap().replid = "other".into();
+        let other_data = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid = "other".into();
         assert!(proven("a", |_| {}));
         assert!(
             !proven("a", |facts| facts.role = Role::Replica),

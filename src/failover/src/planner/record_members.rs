@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Aof, Facts, Group, Member, OldCopy, ReplicaLine, Role};
+use cfgserver_model::{Address, Age, Aof, Group, InstanceInfo, Member, OldCopy, ReplicaLine, Role};
 use cfgserver_state::{Command, EVIDENCE_LEVEL};
 
 use crate::planner::candidates::selection::PRIORITY_DEFAULT;
@@ -17,7 +17,7 @@ use crate::planner::safety::identity::{copied_other_data, has_id_of_its_own, is_
 use crate::planner::safety::promoted_abroad::is_promoted_abroad;
 use crate::planner::safety::returned_primary;
 use crate::planner::safety::stranger::{Occupant, why_no_orders};
-use crate::planner::{Scene, host_names, same_process};
+use crate::planner::{PlannerInput, host_names, same_process};
 
 /// Period of INFO while a new replica is not in sync yet.
 const JOINING_MS: Age = 1_000;
@@ -127,7 +127,12 @@ fn is_connected_demoted_primary(builder: &PlanBuilder<'_>, address: Address) -> 
 }
 
 /// The member by its INFO; `None` while that is unreliable.
-fn member_by_info(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> Option<Member> {
+fn member_by_info(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    member: &Member,
+    facts: &InstanceInfo,
+) -> Option<Member> {
     if facts.loading {
         return None;
     }
@@ -175,21 +180,21 @@ fn is_ephemeral(builder: &PlanBuilder<'_>, address: Address) -> bool {
 
 /// Whether the instance was promoted by others, and is to keep what it has accepted. One that was promoted since the backup that the
 /// state is from may be the primary: `proven` decides that first.
-fn is_promoted(scene: &Scene<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+fn is_promoted(scene: &PlannerInput<'_>, address: Address, member: &Member, facts: &InstanceInfo) -> bool {
     let is_decided = !scene.group.unproven || member.promoted;
     let is_kept = scene.elsewhere.has_level(PROMOTED_LEVEL);
     is_decided && is_kept && is_promoted_abroad(scene.group, scene.elsewhere, address, facts, scene.times.log)
 }
 
 /// The last reported priority. The default is recorded only if it replaces another one.
-fn priority(member: &Member, facts: &Facts) -> Option<u32> {
+fn priority(member: &Member, facts: &InstanceInfo) -> Option<u32> {
     let reported = facts.priority;
     let usual = member.priority.is_none() && reported == Some(PRIORITY_DEFAULT);
     reported.filter(|_| !usual).or(member.priority)
 }
 
 /// The primary by its INFO, which passed the identity checks.
-fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> Option<Member> {
+fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> Option<Member> {
     let group = builder.group;
     // A new process that was quarantined has not been compared with the replicas yet.
     if facts.role == Role::Primary && member.quarantine.is_some() && member.was_restarted(facts) {
@@ -229,7 +234,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) ->
     // Without keys, it has lost nothing if it has kept its offset or its append-only file.
     let was_flushed = match member.was_restarted(facts) {
         true => facts.aof == Aof::InUse,
-        false => facts.offset() != Facts::NO_OFFSET,
+        false => facts.offset() != InstanceInfo::NO_OFFSET,
     };
     Some(Member {
         run_id: Some(facts.run_id.clone()),
@@ -243,7 +248,7 @@ fn primary_by_info(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) ->
 }
 
 /// Whether the replica is in sync with the data of the group now.
-pub fn in_sync(group: &Group, facts: &Facts) -> bool {
+pub fn in_sync(group: &Group, facts: &InstanceInfo) -> bool {
     let copies = facts.role == Role::Replica && facts.primary_link_up && !facts.sync_in_progress;
     if !copies {
         return false;
@@ -256,7 +261,7 @@ pub fn in_sync(group: &Group, facts: &Facts) -> bool {
 }
 
 /// Whether a member that was in sync still has that data. A replica keeps it until a new copy has arrived.
-pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     // One in quarantine may have copied a stranger, and its append-only file does not say whose data that is.
     let had_our_data = member.quarantine.is_none();
     data_descends(builder.group, member, facts) || had_our_data && restarted_with_its_data(builder, member, facts)
@@ -265,7 +270,7 @@ pub(super) fn kept_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &
 /// Whether a replica was restarted with its own data. Redis stores replication ids in snapshots only: a replica that
 /// loaded its append-only file has a new id and no offset. The data is its own as long as it has copied no instance
 /// since.
-fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     let group = builder.group;
     if !member.was_restarted(facts) {
         return false;
@@ -276,7 +281,7 @@ fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &F
     let has_copied_nothing = !facts.primary_link_up && (!facts.sync_in_progress || is_first_copy);
     // A primary may have served before it was made a replica. Any other offset comes from a copy.
     let has_own_offset = facts.role == Role::Replica && Some(member) == group.primary_member();
-    let copied_nothing = has_copied_nothing && (facts.replica_offset <= Facts::NO_OFFSET || has_own_offset);
+    let copied_nothing = has_copied_nothing && (facts.replica_offset <= InstanceInfo::NO_OFFSET || has_own_offset);
     // The key count of a queue passes through zero.
     let is_own_file = facts.aof == Aof::InUse && estimate::resembles(facts, &recent_key_counts(builder));
     let has_data = member.non_empty && facts.keys > 0 || is_own_file;
@@ -289,7 +294,7 @@ fn restarted_with_its_data(builder: &PlanBuilder<'_>, member: &Member, facts: &F
 
 /// Whether a restarted instance has loaded a copy of other data. The replication id that Redis draws at a start is unique: an id that other
 /// instances have was copied with the data.
-fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     let its = facts.lineage.as_ref();
     let is_others = |other: &Member| other.run_id != member.run_id && related(its, other.lineage.as_ref());
     let is_seen = |address: &Address| {
@@ -304,7 +309,7 @@ fn has_id_of_others(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -
 }
 
 /// Whether the data still descends from what it was when the member was in sync.
-fn data_descends(group: &Group, member: &Member, facts: &Facts) -> bool {
+fn data_descends(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     let lineage = facts.lineage.as_ref();
     let kept = related(lineage, member.lineage.as_ref()) || related(lineage, group.primary_lineage());
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
@@ -370,7 +375,7 @@ fn behind_replicas(builder: &PlanBuilder<'_>) -> Vec<ReplicaLine> {
 }
 
 /// The listed replicas that are there: one that has left the group may be switched off.
-fn there(facts: &Facts) -> impl Iterator<Item = &ReplicaLine> {
+fn there(facts: &InstanceInfo) -> impl Iterator<Item = &ReplicaLine> {
     let is_there = |line: &&ReplicaLine| !facts.silent_replicas.contains(&line.address);
     facts.replicas.iter().filter(is_there)
 }

@@ -6,7 +6,7 @@
 //! have the same data, and an operator may have demoted it on purpose. The exception is a primary whose own FAILOVER
 //! lost its target. It has every write, its clients wait, and that FAILOVER never ends.
 
-use cfgserver_model::{Address, Age, Facts, Group, Member, Role, RunId};
+use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, Role, RunId};
 
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{copied_other_data, evidence};
@@ -63,7 +63,7 @@ fn reinstatable(builder: &mut PlanBuilder<'_>, patience_ms: Age) -> Option<(Addr
 }
 
 /// *Proven data* for the primary itself, whose record defines the data of the group.
-fn has_its_data(group: &Group, member: &Member, facts: &Facts) -> bool {
+fn has_its_data(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
     let kept = match (&member.lineage, &facts.lineage) {
         (Some(_), Some(_)) => !copied_other_data(group, Some(member), facts),

@@ -4,15 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cfgserver_model::{Address, Age, Facts, Instant, Role, Verdict};
+use cfgserver_model::{Address, Age, InstanceInfo, Instant, Role, Verdict};
 use cfgserver_state::Command;
 
-use crate::planner::memory::OrderMemory;
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::safety::identity::{same_replid, was_primary};
 use crate::planner::safety::sync_source::would_lose_foreign_data;
 use crate::planner::sources::{Source, may_copy_primary, order_to_copy, recorded_process};
-use crate::planner::{Order, Scene, keepers, same_process};
+use crate::planner::state::OrderMemory;
+use crate::planner::{Order, PlannerInput, keepers, same_process};
 
 /// How long a member that was not the primary recently must have been a master before it is repaired (Sentinel's four
 /// publish periods): an operator who moves the group by hand gets the time to finish.
@@ -40,7 +40,7 @@ enum Deviation {
 /// Notes since when members do not follow the committed primary. One that was ordered to stays until that is published: it may show
 /// the result before the reply arrives.
 pub(super) fn observe(
-    scene: &Scene<'_>,
+    scene: &PlannerInput<'_>,
     orders: &BTreeMap<Address, OrderMemory>,
     wrong_since: &mut BTreeMap<Address, Instant>,
     now: Instant,
@@ -64,7 +64,7 @@ fn is_repair(memory: &OrderMemory, primary: Address, now: Instant) -> bool {
 }
 
 /// The members that do not follow the committed primary, as this node sees them.
-fn deviating_members(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
+fn deviating_members(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
     let deviation = |address: &Address| {
         let facts = scene.sightings.get(address)?.facts.as_ref();
         let facts = facts.filter(|_| scene.takes_orders(*address, now))?;
@@ -82,7 +82,7 @@ fn deviating_members(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
         .collect()
 }
 
-fn deviation(scene: &Scene<'_>, address: Address, facts: &Facts) -> Option<Deviation> {
+fn deviation(scene: &PlannerInput<'_>, address: Address, facts: &InstanceInfo) -> Option<Deviation> {
     let group = scene.group;
     if facts.is_detached() && scene.elsewhere.may_be_from_backup() {
         // It may have left by plan after the backup. Otherwise the order to detach it came after it had joined again.
@@ -116,7 +116,7 @@ fn deviation(scene: &Scene<'_>, address: Address, facts: &Facts) -> Option<Devia
 }
 
 /// Whether a replica cannot connect to its bridge, which is well itself: a firewall or another password is between them.
-fn is_refused(scene: &Scene<'_>, bridge: Address, facts: &Facts) -> bool {
+fn is_refused(scene: &PlannerInput<'_>, bridge: Address, facts: &InstanceInfo) -> bool {
     let source = scene.sightings.get(&bridge).filter(|seen| seen.verdict == Verdict::Up);
     let is_well = source
         .and_then(|seen| seen.facts.as_ref())
@@ -246,7 +246,13 @@ fn order_reply(builder: &mut PlanBuilder<'_>, address: Address) -> OrderReply {
     }
 }
 
-fn due(builder: &PlanBuilder<'_>, address: Address, deviation: Deviation, since: Instant, facts: &Facts) -> Instant {
+fn due(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    deviation: Deviation,
+    since: Instant,
+    facts: &InstanceInfo,
+) -> Instant {
     let is_joining = builder.group.members.get(&address).is_some_and(|member| member.joining);
     let patience_ms = match deviation {
         Deviation::StrayMaster if was_primary(builder.group, address) || is_joining => 0,
@@ -275,7 +281,7 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::{OtherGroup, scene};
-    use crate::planner::{self, Action, Elsewhere, Memory};
+    use crate::planner::{self, Action, FleetLookup, PlannerState};
 
     const NOW: Instant = Instant(1_000_000);
 
@@ -292,7 +298,7 @@ mod tests {
         let lineage = facts.lineage.as_mut().unwrap();
         lineage.replid = replid.into();
         lineage.replid2 = replid2.map(Into::into);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             elsewhere: &OtherGroup,
             ..scene()
@@ -344,20 +350,20 @@ mod tests {
     #[test]
     fn a_member_that_was_detached_too_late_is_repaired_unless_the_state_is_from_a_backup() {
         struct Backup;
-        impl Elsewhere for Backup {
+        impl FleetLookup for Backup {
             fn may_be_from_backup(&self) -> bool {
                 true
             }
         }
         let mut facts = facts("b", Role::Replica);
         facts.primary_link_up = false;
-        (facts.primary_host, facts.primary_port) = (Facts::DETACHED_SERVED.to_string(), 0);
+        (facts.primary_host, facts.primary_port) = (InstanceInfo::DETACHED_SERVED.to_string(), 0);
         facts.primary = Some(Address {
-            ip: Facts::DETACHED_SERVED.into(),
+            ip: InstanceInfo::DETACHED_SERVED.into(),
             port: 0,
         });
         assert_eq!(deviation(&scene(), ADDRESSES[1], &facts), Some(Deviation::WrongPrimary));
-        let restored = Scene {
+        let restored = PlannerInput {
             elsewhere: &Backup,
             ..scene()
         };
@@ -383,12 +389,12 @@ mod tests {
         let (primary, replica) = (ADDRESSES[0], ADDRESSES[1]);
         let mut group = group();
         group.members.insert(replica, member("b"));
-        let mut memory = Memory::new(NOW);
-        let mut look = |role, now: Instant, change: &dyn Fn(&mut Memory)| {
+        let mut memory = PlannerState::new(NOW);
+        let mut look = |role, now: Instant, change: &dyn Fn(&mut PlannerState)| {
             let sightings = [(primary, "a", Role::Primary), (replica, "b", role)];
             let sightings = sightings.map(|(address, run_id, role)| (address, seen_up(facts(run_id, role), now)));
             let sightings = BTreeMap::from(sightings);
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &group,
                 sightings: &sightings,
                 ..scene()
@@ -412,7 +418,7 @@ mod tests {
         assert!(!look(Role::Primary, NOW, &|memory| _ =
             memory.orders.insert(replica, order.clone())));
         assert!(!look(Role::Replica, NOW.plus(1), &|_| {}), "there is no reply yet");
-        let reply = |memory: &mut Memory| memory.orders.get_mut(&replica).unwrap().answer = Some(Ok(None));
+        let reply = |memory: &mut PlannerState| memory.orders.get_mut(&replica).unwrap().answer = Some(Ok(None));
         assert!(look(Role::Replica, NOW.plus(2), &reply));
     }
 }

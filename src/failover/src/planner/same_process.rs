@@ -13,7 +13,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use cfgserver_model::{Address, Age, Facts, Group, Member, ReplicaLine, Role, RunId, Stage};
+use cfgserver_model::{Address, Age, Group, InstanceInfo, Member, ReplicaLine, Role, RunId, Stage};
 use cfgserver_state::{Command, OTHER_ADDRESSES};
 
 use crate::planner::plan_builder::PlanBuilder;
@@ -84,7 +84,12 @@ pub(super) fn is_primary_itself(group: &Group, run_id: &RunId) -> bool {
 }
 
 /// Whether a member that is not on record yet is a process that counts at another address.
-pub(super) fn counts_elsewhere(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> bool {
+pub(super) fn counts_elsewhere(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    member: &Member,
+    facts: &InstanceInfo,
+) -> bool {
     if member.run_id.is_some() || !facts.run_id.is_drawn() {
         return false;
     }

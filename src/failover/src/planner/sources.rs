@@ -11,9 +11,9 @@
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Facts, Instant, RunId};
+use cfgserver_model::{Address, Age, InstanceInfo, Instant, RunId};
 
-use crate::planner::Scene;
+use crate::planner::PlannerInput;
 use crate::planner::plan_builder::{LinkView, PlanBuilder};
 use crate::planner::safety::sync_source::is_worth_copying;
 
@@ -33,7 +33,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    pub(super) fn of(scene: &Scene<'_>, member: Address) -> Self {
+    pub(super) fn of(scene: &PlannerInput<'_>, member: Address) -> Self {
         let (group, elsewhere) = (scene.group, scene.elsewhere);
         if let Some(bridge) = group.bridge_for(member, |address| elsewhere.region(address)) {
             return Self::Bridge(bridge);
@@ -55,7 +55,7 @@ pub(super) fn recorded_process(builder: &PlanBuilder<'_>, address: Address) -> O
 /// at again.
 pub(super) fn may_copy_primary(
     builder: &mut PlanBuilder<'_>,
-    (facts, facts_at): (&Arc<Facts>, Instant),
+    (facts, facts_at): (&Arc<InstanceInfo>, Instant),
     since: Instant,
 ) -> bool {
     let fresh_since = builder.now.minus(FRESH_MS).max(since);
@@ -80,7 +80,7 @@ pub(super) fn may_copy_new_primary(builder: &mut PlanBuilder<'_>, address: Addre
 }
 
 /// Whether the committed primary is there, and was seen since then as a master, as the recorded process, and with all data of `other`.
-fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&Facts>, since: Instant) -> bool {
+fn primary_is_well(builder: &PlanBuilder<'_>, other: Option<&InstanceInfo>, since: Instant) -> bool {
     let (group, primary) = (builder.group, builder.group.primary);
     let is_in_failover = group.failover.is_some();
     if defects::is_on(Mutation::CarelessRepair) && !is_in_failover {

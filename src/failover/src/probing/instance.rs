@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use cfgserver_model::resp::Reply;
 use cfgserver_model::runtime_settings::RuntimeSettings;
-use cfgserver_model::{Address, Age, Event, Facts, Instant, LinkState, Role, Sighting, Verdict};
+use cfgserver_model::{Address, Age, Event, InstanceInfo, Instant, LinkState, Role, Sighting, Verdict};
 use cfgserver_state::foreign_sentinels::Hello;
 
 use super::connection::{Connection, Failure, FailureKind, Open, Request, Slot};
@@ -90,7 +90,7 @@ pub enum Happening<'a> {
     Ended(Slot, Failure),
     Answered(Slot, Request, &'a Reply),
     /// The instance answered INFO, which is parsed already.
-    Informed(Slot, Arc<Facts>),
+    Informed(Slot, Arc<InstanceInfo>),
 }
 
 /// What a probe wants to be done.

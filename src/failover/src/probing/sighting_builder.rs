@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Event, EventKind, Facts, Group, InstanceRef, Instant, LinkState, Role, Sighting, Verdict,
+    Address, Event, EventKind, Group, InstanceInfo, InstanceRef, Instant, LinkState, Role, Sighting, Verdict,
 };
 
 use crate::detection::{Cause, FailureDetector, Seen, WriteRefusals};
@@ -143,7 +143,7 @@ impl SightingBuilder {
     }
 
     /// An INFO came. `text`: as the instance wrote it.
-    pub(super) fn informed(&mut self, facts: Arc<Facts>, text: &[u8], now: Instant) {
+    pub(super) fn informed(&mut self, facts: Arc<InstanceInfo>, text: &[u8], now: Instant) {
         self.info_error("");
         if facts.role == Role::Replica {
             self.write_refusals.forget();
@@ -161,7 +161,7 @@ impl SightingBuilder {
         self.changed = true;
     }
 
-    pub(super) fn facts(&self) -> Option<&Facts> {
+    pub(super) fn facts(&self) -> Option<&InstanceInfo> {
         self.sighting.facts.as_deref()
     }
 

@@ -10,7 +10,7 @@ use cfgserver_model::{Address, Age, Group, GroupId, Instant, NodeId, Sighting, T
 use cfgserver_state::State;
 
 use crate::detection::{Tally, Vote, VoteAck, VoteReport, Voter};
-use crate::planner::{self, Scene};
+use crate::planner::{self, PlannerInput};
 
 /// Longest time without a report: several fit into the time after which votes expire.
 const REFRESH_MS: Age = 100;
@@ -103,7 +103,7 @@ fn fit_replicas(
     sightings: &BTreeMap<Address, Sighting>,
     (times, now): (Times, Instant),
 ) -> BTreeSet<Address> {
-    let scene = Scene {
+    let scene = PlannerInput {
         group,
         sightings,
         tally: &Tally::default(),

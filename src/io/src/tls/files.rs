@@ -17,18 +17,18 @@ const OTHERS: u32 = 0o007;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} {}: {}", of.option, of.path.display(), fault)]
 pub struct TlsFileError {
-    of: Place,
+    of: TlsFile,
     fault: String,
 }
 
 /// A file and the option that names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct TlsFile {
     option: &'static str,
     path: PathBuf,
 }
 
-impl Place {
+impl TlsFile {
     pub(super) fn new(option: &'static str, path: &Path) -> Self {
         Self {
             option,

@@ -15,7 +15,7 @@ use rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore, ServerConfig}
 use x509_cert::der::Decode;
 
 use super::fault::of_certificate;
-use super::files::Place;
+use super::files::TlsFile;
 use super::verify::OfAnyName;
 use super::{AuthClients, CertificateFiles, TlsFileError, TlsFiles};
 use crate::clock;
@@ -48,8 +48,8 @@ impl Loaded {
     pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsFileError> {
         let server = own(files.server.as_ref(), ["tls-cert-file", "tls-key-file"])?;
         let client = own(files.client.as_ref(), ["tls-client-cert-file", "tls-client-key-file"])?;
-        let ca = files.ca.as_deref().map(|path| Place::new("tls-ca-cert-file", path));
-        let cas = ca.as_ref().map(Place::certificates).transpose()?.unwrap_or_default();
+        let ca = files.ca.as_deref().map(|path| TlsFile::new("tls-ca-cert-file", path));
+        let cas = ca.as_ref().map(TlsFile::certificates).transpose()?.unwrap_or_default();
         let expiry = CertificateExpiry {
             server: server.as_ref().and_then(|key| expires(key.cert.first()?)),
             client: client.as_ref().and_then(|key| expires(key.cert.first()?)),
@@ -58,7 +58,7 @@ impl Loaded {
         };
         let roots = ca.as_ref().map(|place| roots(place, cas)).transpose()?;
         let certificate = files.server.as_ref();
-        let certificate = certificate.map(|own| Place::new("tls-cert-file", &own.certificate));
+        let certificate = certificate.map(|own| TlsFile::new("tls-cert-file", &own.certificate));
         let Some(place) = ca.or(certificate) else {
             return Ok(Self {
                 server: None,
@@ -93,8 +93,8 @@ fn own(
     options: [&'static str; 2],
 ) -> Result<Option<Arc<CertifiedKey>>, TlsFileError> {
     let Some(files) = files else { return Ok(None) };
-    let certificate = Place::new(options[0], &files.certificate);
-    let key = Place::new(options[1], &files.key);
+    let certificate = TlsFile::new(options[0], &files.certificate);
+    let key = TlsFile::new(options[1], &files.key);
     let chain = certificate.certificates()?;
     let private = PROVIDER.key_provider.load_private_key(key.key()?);
     let private = private.map_err(|error| key.refuse(format!("cannot be used: {error}")))?;
@@ -110,7 +110,7 @@ fn own(
     }
 }
 
-fn roots(place: &Place, certificates: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsFileError> {
+fn roots(place: &TlsFile, certificates: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsFileError> {
     let mut roots = RootCertStore::empty();
     for (index, certificate) in certificates.into_iter().enumerate() {
         let added = roots.add(certificate);

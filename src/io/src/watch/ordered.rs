@@ -24,9 +24,9 @@ struct Waiting {
     wakers: BTreeMap<u64, Waker>,
 }
 
-type Shared = Arc<Mutex<Waiting>>;
+type WaitQueue = Arc<Mutex<Waiting>>;
 
-fn wake(waiting: &Shared) {
+fn wake(waiting: &WaitQueue) {
     let wakers = std::mem::take(&mut lock(waiting).wakers);
     wakers.into_values().for_each(Waker::wake);
 }
@@ -35,7 +35,7 @@ fn wake(waiting: &Shared) {
 pub struct Sender<T> {
     /// Dropped before the receivers are woken, so that they find the channel closed.
     inner: Option<watch::Sender<T>>,
-    waiting: Shared,
+    waiting: WaitQueue,
 }
 
 impl<T> Sender<T> {
@@ -113,12 +113,12 @@ impl<T> Drop for Sender<T> {
 #[derive(Debug)]
 pub struct Receiver<T> {
     inner: watch::Receiver<T>,
-    waiting: Shared,
+    waiting: WaitQueue,
     number: u64,
 }
 
 impl<T> Receiver<T> {
-    fn new(inner: watch::Receiver<T>, waiting: Shared) -> Self {
+    fn new(inner: watch::Receiver<T>, waiting: WaitQueue) -> Self {
         let number = {
             let mut waiting = lock(&waiting);
             waiting.next += 1;

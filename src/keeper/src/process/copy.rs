@@ -8,7 +8,7 @@ use cfgserver_failover::detection::parse_info;
 use cfgserver_failover::planner::has_dropped_keys;
 use cfgserver_io::net::Stream;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Facts, Role, ServerRelease};
+use cfgserver_model::{Address, InstanceInfo, Role, ServerRelease};
 use cfgserver_redis::{CopyEnd, CopyLink, Link, Target, request};
 use cfgserver_state::keepers::{Offer, counts_keepers, data_file_version};
 use tokio::io::AsyncWriteExt;
@@ -167,7 +167,7 @@ async fn choose(
 }
 
 /// Connects to an instance, and reads its INFO.
-pub(super) async fn facts_of(target: &Target) -> Option<(Link, Facts)> {
+pub(super) async fn facts_of(target: &Target) -> Option<(Link, InstanceInfo)> {
     let mut link = Link::connect(target, REPLY_LIMIT).await.ok()?;
     let replies = link.call(&[request(["INFO"])], REPLY_LIMIT).await.ok()?;
     match replies.first()? {

@@ -41,7 +41,7 @@ pub(super) struct Log {
     /// The offset behind the last block: what is written there follows without a look at the file.
     next: u64,
     /// Where the last reader stopped: its next read begins there.
-    read_to: Option<Place>,
+    read_to: Option<BlockPosition>,
 }
 
 #[derive(Debug)]
@@ -55,7 +55,7 @@ struct LogFile {
 
 /// The place of a block.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct BlockPosition {
     file: u64,
     offset: u64,
     position: u64,
@@ -246,15 +246,16 @@ impl Log {
     }
 
     /// The place of the block with this offset, or of the end of its file, and the file from there on; `None` if no file has it.
-    fn find(&self, offset: u64) -> io::Result<Option<(Place, File)>> {
+    fn find(&self, offset: u64) -> io::Result<Option<(BlockPosition, File)>> {
         let index = self.files.partition_point(|file| file.first <= offset);
         let Some(known) = index.checked_sub(1).map(|index| &self.files[index]) else {
             return Ok(None);
         };
         let near = known.marks.partition_point(|(at, _)| *at <= offset);
         let (at, position) = near.checked_sub(1).map_or((known.first, 0), |near| known.marks[near]);
-        let is_nearer = |read_to: &Place| read_to.file == known.first && (at..=offset).contains(&read_to.offset);
-        let mut place = self.read_to.filter(is_nearer).unwrap_or(Place {
+        let is_nearer =
+            |read_to: &BlockPosition| read_to.file == known.first && (at..=offset).contains(&read_to.offset);
+        let mut place = self.read_to.filter(is_nearer).unwrap_or(BlockPosition {
             file: known.first,
             offset: at,
             position,

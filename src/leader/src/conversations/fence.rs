@@ -6,7 +6,7 @@ use cfgserver_failover::detection::explained;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Facts, RunId};
+use cfgserver_model::{InstanceInfo, RunId};
 use cfgserver_state::State;
 
 use crate::conversations::{InstanceConnection, LeaderContext, OrderConnection, OrderError, Request, UnderWay};
@@ -18,7 +18,7 @@ pub struct Fence<'a> {
     pub context: &'a dyn LeaderContext,
     pub process: &'a RunId,
     /// Whether the change is wanted, by the present state and the last INFO on the connection.
-    pub is_wanted: &'a (dyn Fn(&State, &Facts) -> bool + Sync),
+    pub is_wanted: &'a (dyn Fn(&State, &InstanceInfo) -> bool + Sync),
     /// Longest wait for the replies to one write.
     pub limit: Duration,
 }
@@ -27,7 +27,7 @@ impl Fence<'_> {
     /// CONFIG REWRITE, which is part of most orders, may wait for a slow disk.
     pub const ORDER_LIMIT: Duration = Duration::from_secs(2);
 
-    pub fn may_write(&self, facts: &Facts) -> bool {
+    pub fn may_write(&self, facts: &InstanceInfo) -> bool {
         let state = self.context.state();
         let is_meant = facts.run_id == *self.process;
         let leads = || self.context.holds_lease() || defects::is_on(Mutation::OrderAfterLease);
@@ -42,7 +42,7 @@ impl Fence<'_> {
     ) -> Result<Vec<Reply>, OrderError> {
         self.check_process(connection)?;
         let _under_way = UnderWay::new(self.context);
-        let may_write = |facts: &Facts| self.may_write(facts);
+        let may_write = |facts: &InstanceInfo| self.may_write(facts);
         connection.send(requests, &may_write, self.limit).await
     }
 
@@ -60,10 +60,10 @@ impl Fence<'_> {
         &self,
         connection: &mut dyn OrderConnection,
         order: &Order,
-    ) -> Result<Option<Facts>, OrderError> {
+    ) -> Result<Option<InstanceInfo>, OrderError> {
         let _under_way = UnderWay::new(self.context);
         // A node of a Redis Cluster refuses REPLICAOF, but it would hold its clients back.
-        let may_write = |facts: &Facts| !facts.cluster_enabled && self.may_write(facts);
+        let may_write = |facts: &InstanceInfo| !facts.cluster_enabled && self.may_write(facts);
         connection.execute(order, self.process, &may_write, self.limit).await
     }
 

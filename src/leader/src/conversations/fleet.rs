@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cfgserver_failover::detection::AskError;
 use cfgserver_failover::planner::needs_upgrade;
 use cfgserver_model::{
-    Address, Age, By, Facts, Group, GroupConfig, GroupId, GroupName, InstanceLogin, RedisClusterName, Term,
+    Address, Age, By, Group, GroupConfig, GroupId, GroupName, InstanceInfo, InstanceLogin, RedisClusterName, Term,
 };
 use cfgserver_state::proxies::Registry;
 use cfgserver_state::{Command, FleetChange, State};
@@ -63,7 +63,7 @@ pub async fn apply_fleet(
 /// What instances have replied for a plan.
 struct Replies {
     /// INFO of the instances of new groups, or why there is none.
-    facts: BTreeMap<Address, Result<Facts, AskError>>,
+    facts: BTreeMap<Address, Result<InstanceInfo, AskError>>,
     /// Those that are to join.
     members: instance_changes::Asked,
     /// Some keys of groups that are to be split.
@@ -231,7 +231,7 @@ async fn ask_new_instances(
     term: Term,
     state: &State,
     request: &FleetRequest,
-) -> BTreeMap<Address, Result<Facts, AskError>> {
+) -> BTreeMap<Address, Result<InstanceInfo, AskError>> {
     // Members of other groups are refused without a question.
     let is_free = |address| state.group_at(address).is_none_or(|group| group.unproven);
     let asked = new_instances(state, request, is_free)

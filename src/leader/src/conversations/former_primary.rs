@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use cfgserver_failover::detection::AskError;
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, By, Facts, Group, GroupName, InstanceLogin, Member, OldCopy, Term};
+use cfgserver_model::{Address, By, Group, GroupName, InstanceInfo, InstanceLogin, Member, OldCopy, Term};
 use cfgserver_state::{Command, HalfData, MembersChange, PlannedWorkChange, State};
 use tracing::{info, warn};
 
@@ -103,8 +103,8 @@ async fn promote(
 }
 
 /// Gives an instance the setting back that it had before it was put aside. As a replica it would refuse reads later.
-async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, term: Term, facts: &Facts) {
-    let served = facts.primary_host.parse() == Ok::<Ipv4Addr, _>(Facts::DETACHED_SERVED);
+async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, term: Term, facts: &InstanceInfo) {
+    let served = facts.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
     if !served || !facts.is_detached() {
         return;
     }
@@ -126,7 +126,7 @@ async fn serve_stale_reads(context: &dyn LeaderContext, login: InstanceLogin, te
 }
 
 /// What speaks against the former primary.
-fn against(state: &State, group: &Group, former: Address, facts: &Result<Facts, AskError>) -> Option<String> {
+fn against(state: &State, group: &Group, former: Address, facts: &Result<InstanceInfo, AskError>) -> Option<String> {
     match facts {
         Err(error) => Some(format!("{former} is unknown: {error}")),
         Ok(facts) if facts.loading => Some(format!("{former} is loading its data")),

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cfgserver_failover::planner::FoundHost;
-use cfgserver_model::{Address, By, Facts, Group, Host, HostName, InstanceLogin, Place};
+use cfgserver_model::{Address, By, Endpoint, Group, Host, HostName, InstanceInfo, InstanceLogin};
 use cfgserver_state::State;
 
 use crate::conversations::{LeaderContext, at_once, visits};
@@ -47,7 +47,12 @@ async fn resolve(context: &dyn LeaderContext, host: &HostName) -> Result<Vec<IpA
     Ok(ips)
 }
 
-async fn instance_at(context: &dyn LeaderContext, group: &Group, ip: IpAddr, port: u16) -> Option<(Address, Facts)> {
+async fn instance_at(
+    context: &dyn LeaderContext,
+    group: &Group,
+    ip: IpAddr,
+    port: u16,
+) -> Option<(Address, InstanceInfo)> {
     let address = Address::new(ip, port).ok()?;
     let login = InstanceLogin::new(address, &group.config);
     // Not on an order connection: opening one would close that of the member that has the address on record.
@@ -91,7 +96,7 @@ pub(super) async fn locate_fleet(context: &dyn LeaderContext, state: &State, req
     let located = groups.map(|(name, wanted)| async move {
         let group = state.group_named(name.as_str()).map(AsRef::as_ref);
         let mut places = wanted.places();
-        for Place { address, host } in &mut places {
+        for Endpoint { address, host } in &mut places {
             if let Some(host) = host {
                 let found = locate(context, state, group, host, address.port).await;
                 *address = found.unwrap_or_else(|| Address::unresolved(host.as_str(), address.port));

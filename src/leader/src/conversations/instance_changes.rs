@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::AskError;
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, By, Group, GroupId, InstanceLogin, Place};
+use cfgserver_model::{Address, By, Endpoint, Group, GroupId, InstanceLogin};
 use cfgserver_state::{Command, MembersChange, PlannedWorkChange, State};
 use tracing::info;
 
@@ -82,7 +82,7 @@ async fn located(
         request.address = found.unwrap_or(request.address);
     }
     let (address, host) = (request.address, request.host.clone());
-    let place = Place { address, host };
+    let place = Endpoint { address, host };
     match request.wish {
         MemberWish::Leave if !is_of_group(state, group, address) => {
             Err(WriteError::Refused(format!("{place} is no instance of {}", group.name)))

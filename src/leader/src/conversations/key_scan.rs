@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use cfgserver_failover::detection::databases;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Facts, Group, InstanceLogin, Term};
+use cfgserver_model::{Group, InstanceInfo, InstanceLogin, Term};
 use cfgserver_state::State;
 
 use crate::conversations::drain::{logins, read_settings};
@@ -60,7 +60,7 @@ pub async fn clean(
     unlink.extend(keys.iter().filter(|key| fate(key) == KeyFate::Deleted).cloned());
     let mut deleted = 0;
     if unlink.len() > 1 {
-        let is_wanted = |now: &State, _: &Facts| {
+        let is_wanted = |now: &State, _: &InstanceInfo| {
             let present = now.pool(order.pool.as_str());
             let is_same = present.is_some_and(|present| present.version == pool.version);
             is_same && may_delete(now, |group| context.seen(group), order, process, context.times().wall)

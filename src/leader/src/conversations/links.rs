@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Facts, Fork, Group, InstanceLogin, LossCount, Reception, RunId, SavedWrites, Term, Timestamp};
+use cfgserver_model::{
+    Fork, Group, InstanceInfo, InstanceLogin, LossCount, Reception, RunId, SavedWrites, Term, Timestamp,
+};
 use futures_util::future::BoxFuture;
 
 use crate::conversations::{LinkError, OrderError};
@@ -104,7 +106,7 @@ pub struct Leaver {
 }
 
 /// What must hold right before a write, with the last INFO that was read on the connection.
-pub type MayWrite<'a> = &'a (dyn Fn(&Facts) -> bool + Sync);
+pub type MayWrite<'a> = &'a (dyn Fn(&InstanceInfo) -> bool + Sync);
 
 /// A connection on which nothing is changed. It is of no use after an error.
 pub trait QuestionConnection: Send + Sync {
@@ -116,7 +118,7 @@ pub trait QuestionConnection: Send + Sync {
 /// A connection of a leader to one process.
 pub trait InstanceConnection: Send {
     /// INFO as it was read last on it.
-    fn facts(&self) -> &Facts;
+    fn facts(&self) -> &InstanceInfo;
     /// Sends requests; the replies may be refusals. Calls `may_write` right before the write.
     fn send<'a>(
         &'a mut self,
@@ -135,7 +137,7 @@ pub trait OrderConnection: InstanceConnection {
         false
     }
     /// Reads INFO again.
-    fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<Facts, OrderError>>;
+    fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>>;
     /// Gives an order to the process `expected`. Calls `may_write` right before the write. Returns INFO after the order, if it
     /// could be read.
     fn execute<'a>(
@@ -144,5 +146,5 @@ pub trait OrderConnection: InstanceConnection {
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Option<Facts>, OrderError>>;
+    ) -> BoxFuture<'a, Result<Option<InstanceInfo>, OrderError>>;
 }

@@ -14,7 +14,7 @@ use cfgserver_failover::planner::{Surplus, own_writes, surplus_of_replica};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
-    Address, Age, Aof, Facts, Fork, Group, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
+    Address, Age, Aof, Fork, Group, InstanceInfo, InstanceLogin, Loss, LossCount, LostWrites, Role, RunId, SavedWrites,
 };
 use cfgserver_state::{Command, EVIDENCE_LEVEL, FORKS_LEVEL};
 
@@ -257,6 +257,6 @@ fn loss(count: LossCount) -> Result<Loss, String> {
 }
 
 /// What the instance has written since the fork, signs of life included.
-fn bytes_max(facts: &Facts, fork: &Fork) -> Option<u64> {
+fn bytes_max(facts: &InstanceInfo, fork: &Fork) -> Option<u64> {
     Some((facts.primary_offset + 1).saturating_sub(fork.first))
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cfgserver_failover::planner::{LinkFault, Order, OrderFault, Read, still_stands};
-use cfgserver_model::{Address, Facts, Group, InstanceLogin, Role, RunId, Sighting, Term};
+use cfgserver_model::{Address, Group, InstanceInfo, InstanceLogin, Role, RunId, Sighting, Term};
 use cfgserver_state::State;
 use tracing::{debug, info, warn};
 
@@ -98,7 +98,7 @@ async fn give(
     connection: &mut dyn OrderConnection,
     run_id: &RunId,
     order: Order,
-) -> Result<Option<Facts>, OrderFault> {
+) -> Result<Option<InstanceInfo>, OrderFault> {
     // A hand-over waits for all of it: also for clients that can write again.
     let _under_way = UnderWay::new(context);
     let state = context.state();
@@ -138,7 +138,7 @@ async fn give(
         _ => Writes::GoOn,
     };
     let given = AtomicBool::new(false);
-    let may_leave = |facts: &Facts| {
+    let may_leave = |facts: &InstanceInfo| {
         let may_write = fence.may_write(facts);
         if may_write {
             let repeated = given.swap(true, Ordering::Relaxed);

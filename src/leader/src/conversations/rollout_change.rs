@@ -8,7 +8,7 @@ use std::time::Duration;
 use cfgserver_failover::detection::{AskError, AskErrorKind};
 use cfgserver_model::redis_settings::{DECISIVE, Stop, begun, stopped_now};
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Facts, Group, GroupId, InstanceLogin, Revision, RunId, Term};
+use cfgserver_model::{Address, Group, GroupId, InstanceInfo, InstanceLogin, Revision, RunId, Term};
 use cfgserver_state::State;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -162,7 +162,7 @@ impl Change<'_> {
         settings: &[(String, String)],
     ) -> Result<Result<(), String>, OrderError> {
         let context = self.context;
-        let is_wanted = |state: &State, _: &Facts| {
+        let is_wanted = |state: &State, _: &InstanceInfo| {
             // It may have left its group, or be quarantined, since the step was planned.
             let group = state.group(self.group.id);
             let is_ours = group.is_some_and(|group| instances(group).contains(&self.address));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cfgserver_failover::detection::{AskError, parse_info};
 use cfgserver_failover::planner::Order;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Facts, InstanceLogin, Term};
+use cfgserver_model::{InstanceInfo, InstanceLogin, Term};
 use cfgserver_state::State;
 
 use crate::conversations::rollout::read_settings;
@@ -21,7 +21,7 @@ use crate::rollout::{Difference, wanted};
 const LOOK_LIMIT: Duration = Duration::from_millis(1_000);
 
 /// Carries out a visit. Returns INFO of the instance.
-pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<Facts, AskError> {
+pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Result<InstanceInfo, AskError> {
     let Some(group) = context.state().group(visit.group).cloned() else {
         return Err(AskError::other("its group is gone"));
     };
@@ -48,13 +48,13 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
 }
 
 /// INFO of an instance.
-pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<Facts, AskError> {
+pub(super) async fn look(context: &dyn LeaderContext, login: InstanceLogin) -> Result<InstanceInfo, AskError> {
     let replies = context.links().ask(login, vec![request(["INFO"])], LOOK_LIMIT).await;
     read_info(replies?.first())
 }
 
 /// The facts of an INFO reply, or why there are none.
-pub(super) fn read_info(reply: Option<&Reply>) -> Result<Facts, AskError> {
+pub(super) fn read_info(reply: Option<&Reply>) -> Result<InstanceInfo, AskError> {
     match reply {
         Some(Reply::Bulk(info) | Reply::Verbatim(info)) => parse_info(info).map_err(AskError::other),
         Some(Reply::Error(refusal)) => Err(AskError::of_reply(refusal)),
@@ -70,13 +70,13 @@ async fn turn(
     login: InstanceLogin,
     visit: &Visit,
     admission: &Admission,
-) -> Result<Facts, OrderError> {
+) -> Result<InstanceInfo, OrderError> {
     let Some(process) = visit.order.turns() else {
         return Err(OrderError::LeaseLost);
     };
     let (group, address) = (visit.group, login.address);
     let stale_reads = stale_reads(context, login.clone()).await;
-    let is_wanted = |state: &State, facts: &Facts| may_order(state, visit, facts, context.times().wall);
+    let is_wanted = |state: &State, facts: &InstanceInfo| may_order(state, visit, facts, context.times().wall);
     let fence = Fence {
         context,
         process,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::AskError;
-use cfgserver_model::{Address, Facts, RedisCluster, Role, RunId};
+use cfgserver_model::{Address, InstanceInfo, RedisCluster, Role, RunId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formed {
@@ -16,9 +16,12 @@ pub struct Formed {
 }
 
 /// Finds the primary among instances from their INFO, or an error for each; gives all reasons why there is none.
-pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, AskError>>) -> Result<Formed, Vec<String>> {
+pub fn form(
+    instances: &[Address],
+    seen: &BTreeMap<Address, Result<InstanceInfo, AskError>>,
+) -> Result<Formed, Vec<String>> {
     let mut faults = Vec::new();
-    let mut known: Vec<(Address, &Facts)> = Vec::new();
+    let mut known: Vec<(Address, &InstanceInfo)> = Vec::new();
     for address in instances {
         match seen.get(address) {
             Some(Ok(facts)) if facts.cluster_enabled => faults.push(format!("{address} {}", RedisCluster::NO_GROUP)),
@@ -34,7 +37,7 @@ pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, AskErr
     if !faults.is_empty() {
         return Err(faults);
     }
-    let follows = |(address, facts): &(Address, &Facts), other: &(Address, &Facts)| {
+    let follows = |(address, facts): &(Address, &InstanceInfo), other: &(Address, &InstanceInfo)| {
         let listed = other.1.replicas.iter().any(|line| line.address == *address);
         // It may follow the primary at another address, or by a keeper that passes nothing on until the group is known.
         let copies = other.1.role == Role::Primary && has_history_of(facts, other.1);
@@ -55,7 +58,7 @@ pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, AskErr
         return Err(strangers);
     }
     let masters: Vec<_> = known.iter().filter(|(_, facts)| facts.role == Role::Primary).collect();
-    let leads = |one: &(Address, &Facts)| one.1.keys > 0 || known.iter().any(|other| follows(other, one));
+    let leads = |one: &(Address, &InstanceInfo)| one.1.keys > 0 || known.iter().any(|other| follows(other, one));
     let leading: Vec<_> = masters.iter().copied().filter(|one| leads(one)).collect();
     let primary = match leading.as_slice() {
         [] => masters.first().map(|(address, _)| *address),
@@ -74,7 +77,7 @@ pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, AskErr
             "all instances are replicas of each other: make one a master".to_owned(),
         ]);
     };
-    let joins = |facts: &Facts, address: Address| facts.role == Role::Primary && address != primary;
+    let joins = |facts: &InstanceInfo, address: Address| facts.role == Role::Primary && address != primary;
     let instances = known.iter().map(|(address, facts)| {
         let process = joins(facts, *address).then(|| facts.run_id.clone());
         (*address, process)
@@ -86,12 +89,12 @@ pub fn form(instances: &[Address], seen: &BTreeMap<Address, Result<Facts, AskErr
 }
 
 /// Whether a replica has a copy of what a primary goes on with.
-fn has_history_of(replica: &Facts, primary: &Facts) -> bool {
+fn has_history_of(replica: &InstanceInfo, primary: &InstanceInfo) -> bool {
     let lineages = replica.lineage.as_ref().zip(primary.lineage.as_ref());
     lineages.is_some_and(|(its, of)| its.replid == of.replid || Some(&its.replid) == of.replid2.as_ref())
 }
 
-fn is_same_process(one: &Facts, other: &Facts) -> bool {
+fn is_same_process(one: &InstanceInfo, other: &InstanceInfo) -> bool {
     one.run_id.is_drawn() && one.run_id == other.run_id
 }
 
@@ -107,7 +110,7 @@ mod tests {
     const C: Address = ADDRESSES[2];
 
     /// An instance: `master`, `master KEYS`, `of PRIMARY`.
-    fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<Facts, AskError>> {
+    fn seen(instances: &[(Address, Option<Address>, u64)]) -> BTreeMap<Address, Result<InstanceInfo, AskError>> {
         let one = |(address, follows, keys): &(Address, Option<Address>, u64)| {
             let role = if follows.is_some() {
                 Role::Replica

@@ -6,7 +6,7 @@ use cfgserver_failover::detection::{databases, parse_info};
 use cfgserver_model::pools::{Joined, Pool, PoolConfig, PoolName, PoolServer};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, Facts, Group, GroupName, InstanceLogin};
+use cfgserver_model::{Address, Group, GroupName, InstanceInfo, InstanceLogin};
 use cfgserver_relay::has_expired_events;
 use cfgserver_state::keepers::EXAMPLES_MAX;
 use cfgserver_state::{AppliedJoined, Regions, State};
@@ -26,7 +26,7 @@ const PREVIEW: &str = "Joined pools are a preview and can lose acknowledged writ
 /// An instance of a pool that is to be joined.
 #[derive(Clone, Debug)]
 pub struct JoinedInstance {
-    facts: Facts,
+    facts: InstanceInfo,
     info: String,
     /// What its user may not do.
     denied: Option<String>,
@@ -434,8 +434,9 @@ fn warnings(
         "repl-backlog-size should hold the writes during a restart of the keepers; else all keys are copied again.",
     );
     if let Some(fill) = fill {
-        let most =
-            |side: usize, of: fn(&Facts) -> u64| seen[side].iter().map(|(_, its)| of(&its.facts)).max().unwrap_or(0);
+        let most = |side: usize, of: fn(&InstanceInfo) -> u64| {
+            seen[side].iter().map(|(_, its)| of(&its.facts)).max().unwrap_or(0)
+        };
         let (pool, needed) = (&sides[fill].0.name, most(1 - fill, |facts| facts.memory.used));
         let limits = seen[fill]
             .iter()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use cfgserver_model::pools::PoolName;
 use cfgserver_model::settings::{self, TABLE};
-use cfgserver_model::{GroupConfig, GroupName, OwnSettings, Place, Setting};
+use cfgserver_model::{Endpoint, GroupConfig, GroupName, OwnSettings, Setting};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -133,8 +133,9 @@ fn merge_group(
     last: Option<&FleetGroup>,
 ) -> FleetGroup {
     let (in_file, now) = (file.places(), known.places());
-    let is_same =
-        |last: Vec<Place>| last.iter().all(|place| now.contains(place)) && now.iter().all(|place| last.contains(place));
+    let is_same = |last: Vec<Endpoint>| {
+        last.iter().all(|place| now.contains(place)) && now.iter().all(|place| last.contains(place))
+    };
     let is_edit = last.map(FleetGroup::places).is_some_and(is_same);
     let places = match in_file.is_empty() || is_edit {
         true => in_file,
@@ -188,9 +189,9 @@ fn levels<'a>(fleet: &'a Fleet, group: &'a GroupName) -> impl Iterator<Item = &'
 }
 
 /// The present instances in the order of the file. New ones take the places of those that are gone.
-fn in_place(file: &[Place], present: &[Place]) -> Vec<Place> {
+fn in_place(file: &[Endpoint], present: &[Endpoint]) -> Vec<Endpoint> {
     let mut new = present.iter().filter(|place| !file.contains(place)).cloned();
-    let mut placed: Vec<Place> = Vec::new();
+    let mut placed: Vec<Endpoint> = Vec::new();
     for place in file {
         match present.contains(place) {
             true => placed.push(place.clone()),
@@ -221,7 +222,7 @@ mod tests {
     /// A fleet with one group.
     fn fleet(instances: &[Address], settings: &[Setting]) -> Fleet {
         let own = OwnSettings::from(settings.to_vec());
-        let places = instances.iter().copied().map(Place::from);
+        let places = instances.iter().copied().map(Endpoint::from);
         let mut fleet = Fleet::default();
         let name = GroupName::new(NAME).unwrap();
         fleet.groups.insert(name, FleetGroup::new(places, own));

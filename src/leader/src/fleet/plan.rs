@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use cfgserver_failover::detection::AskError;
 use cfgserver_model::pools::{Pool, PoolConfig, PoolName};
-use cfgserver_model::{Address, Author, Facts, Group, GroupName, Mode, RedisClusterName, Revision, ValueChange};
+use cfgserver_model::{Address, Author, Group, GroupName, InstanceInfo, Mode, RedisClusterName, Revision, ValueChange};
 use cfgserver_state::proxies::ClientLists;
 use cfgserver_state::{AppliedFile, FleetChange, ObjectKind, State};
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ const AUTHORS_MAX: usize = 100;
 /// What a plan needs to know besides the replicated state.
 pub struct Surroundings<'a> {
     /// INFO of the instances of new groups, or why there is none.
-    pub seen: &'a BTreeMap<Address, Result<Facts, AskError>>,
+    pub seen: &'a BTreeMap<Address, Result<InstanceInfo, AskError>>,
     /// How many keys a group has, if this node knows.
     pub keys: &'a dyn Fn(&Group) -> Option<u64>,
     /// The instances that are to join groups, and those of new groups, as far as they answer.

@@ -1,6 +1,6 @@
 //! The fleet as it is, in the form of its file.
 
-use cfgserver_model::{Address, Group, OwnSettings, Place, Setting, settings};
+use cfgserver_model::{Address, Endpoint, Group, OwnSettings, Setting, settings};
 use cfgserver_state::{Source, State};
 
 use super::{Fleet, FleetGroup, may_be_in_file};
@@ -85,7 +85,7 @@ fn group_of(state: &State, group: &Group) -> FleetGroup {
                 .filter(|_| state.header().shared.resolve_hostnames),
         };
         let host = host.cloned();
-        Place { address, host }
+        Endpoint { address, host }
     };
     FleetGroup::new(instances.into_iter().map(as_written), own)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cfgserver_model::pools::{PoolConfig, PoolName};
 use cfgserver_model::{
-    Address, Age, GroupName, HostName, OwnSettings, Password, Place, RedisClusterConfig, RedisClusterName, Revision,
+    Address, Age, Endpoint, GroupName, HostName, OwnSettings, Password, RedisClusterConfig, RedisClusterName, Revision,
     Setting, is_default,
 };
 use md5::{Digest, Md5};
@@ -52,25 +52,25 @@ pub struct FleetGroup {
 }
 
 impl FleetGroup {
-    pub fn new(places: impl IntoIterator<Item = Place>, own: OwnSettings) -> Self {
+    pub fn new(places: impl IntoIterator<Item = Endpoint>, own: OwnSettings) -> Self {
         let mut group = Self { own, ..Self::default() };
         group.set_places(places);
         group
     }
 
     /// The instances as the file has them: by name or by address.
-    pub fn places(&self) -> Vec<Place> {
+    pub fn places(&self) -> Vec<Endpoint> {
         let place = |address: &Address| {
             let named = self.hosts.iter().find(|(named, _)| named == address);
             let (address, host) = (*address, named.map(|(_, host)| host.clone()));
-            Place { address, host }
+            Endpoint { address, host }
         };
         self.instances.iter().map(place).collect()
     }
 
-    pub fn set_places(&mut self, places: impl IntoIterator<Item = Place>) {
+    pub fn set_places(&mut self, places: impl IntoIterator<Item = Endpoint>) {
         (self.instances, self.hosts) = Default::default();
-        for Place { address, host } in places {
+        for Endpoint { address, host } in places {
             self.instances.push(address);
             self.hosts.extend(host.map(|host| (address, host)));
         }
@@ -134,8 +134,8 @@ pub const ONLY_SETTINGS: &str = "settings";
 impl Fleet {
     /// Recognises the same content of a file, whatever its comments, its order, and the addresses of its host names.
     pub fn digest(&self) -> String {
-        let as_written = |place: Place| match place.host {
-            Some(host) => Place::named(host, place.address.port),
+        let as_written = |place: Endpoint| match place.host {
+            Some(host) => Endpoint::named(host, place.address.port),
             None => place,
         };
         let mut fleet = self.clone();

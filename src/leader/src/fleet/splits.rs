@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cfgserver_failover::planner::Elsewhere;
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::pools::{KeyOwner, Pool, PoolConfig, PoolName, PoolServer, ServerName, Split, SplitStage};
 use cfgserver_model::ring::{self, Share};
 use cfgserver_model::{Address, FailoverRegion, Group, GroupName};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_failover::planner::{LinkFault, Order, OrderFault};
-use cfgserver_model::{Address, Facts, Group, GroupId, Host, RunId};
+use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo, RunId};
 use cfgserver_state::Command;
 
 use crate::messages::{WriteError, WriteReply};
@@ -93,11 +93,11 @@ pub enum Job {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum News {
     /// It was opened and INFO was read, or not.
-    Opened(Result<Facts, LinkFault>),
+    Opened(Result<InstanceInfo, LinkFault>),
     /// INFO was read again, or not.
-    Read(Result<Facts, LinkFault>),
+    Read(Result<InstanceInfo, LinkFault>),
     /// An order was answered, or not. INFO after it, if it could be read.
-    Answered(Result<Option<Facts>, OrderFault>),
+    Answered(Result<Option<InstanceInfo>, OrderFault>),
 }
 
 impl News {

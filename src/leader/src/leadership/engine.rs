@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::VoteTable;
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, FailoverPlan, FoundHost, Memory, OrderFault, Scene, Voices, plan_manual_failover,
+    self, Action, FailoverOptions, FailoverPlan, FoundHost, OrderFault, PlannerInput, PlannerState, Voices,
+    plan_manual_failover,
 };
 use cfgserver_model::{Address, Age, Group, GroupId, Host, Instant, NodeId, Revision};
 use cfgserver_state::{Command, Rejection, State};
@@ -36,7 +37,7 @@ const MOVED_PROPOSAL_MS: Age = 5;
 #[derive(Debug)]
 pub struct LeaderEngine<R> {
     since: Instant,
-    memories: BTreeMap<GroupId, Memory>,
+    memories: BTreeMap<GroupId, PlannerState>,
     /// The state in which changes were looked for last, and when that was.
     scanned: Arc<State>,
     scanned_at: Instant,
@@ -77,7 +78,7 @@ enum HandOver {
 /// A plan before anything of it is started, for logs and checks.
 #[derive(Debug)]
 pub struct PlanContext<'a> {
-    pub memory: &'a Memory,
+    pub memory: &'a PlannerState,
     /// Since when automatic failover was held back at the plan before this one.
     pub held_back_before: Option<Instant>,
     /// The operator's request; `None` for what the leader does by itself.
@@ -203,9 +204,18 @@ impl<R> LeaderEngine<R> {
 impl<R> LeaderEngine<R> {
     /// Plans a group that is [`ready`](Self::ready). `scene` is what is seen of it; `note` sees the plan, and nothing
     /// follows from that.
-    pub fn plan(&mut self, group: &Arc<Group>, scene: &Scene<'_>, now: Instant, note: impl FnOnce(&PlanContext<'_>)) {
+    pub fn plan(
+        &mut self,
+        group: &Arc<Group>,
+        scene: &PlannerInput<'_>,
+        now: Instant,
+        note: impl FnOnce(&PlanContext<'_>),
+    ) {
         let id = group.id;
-        let mut memory = self.memories.remove(&id).unwrap_or_else(|| Memory::new(self.since));
+        let mut memory = self
+            .memories
+            .remove(&id)
+            .unwrap_or_else(|| PlannerState::new(self.since));
         for address in self.connections.close_outdated(group, &mut self.actions) {
             memory.link_closed(address);
         }
@@ -237,8 +247,8 @@ impl<R> LeaderEngine<R> {
     /// An operator's request first, if it can be granted.
     fn decide(
         &mut self,
-        scene: &Scene<'_>,
-        memory: &Memory,
+        scene: &PlannerInput<'_>,
+        memory: &PlannerState,
         now: Instant,
     ) -> (FailoverPlan, Option<FailoverRequest<R>>) {
         while let Some(request) = self.next_request(scene.group.id) {
@@ -424,15 +434,15 @@ impl<R> LeaderEngine<R> {
     }
 
     /// CFG EXPLAIN: what is known of a group, looked at as the next plan would.
-    pub fn explain(&self, scene: &Scene<'_>, voices: &Voices, now: Instant) -> Vec<String> {
+    pub fn explain(&self, scene: &PlannerInput<'_>, voices: &Voices, now: Instant) -> Vec<String> {
         let known = self.memories.get(&scene.group.id).cloned();
-        let mut memory = known.unwrap_or_else(|| Memory::new(self.since));
+        let mut memory = known.unwrap_or_else(|| PlannerState::new(self.since));
         memory.observe(scene, now);
         planner::explain(scene, &memory, Some(voices), now)
     }
 
     /// What is remembered of a group.
-    pub fn memory(&self, id: GroupId) -> Option<&Memory> {
+    pub fn memory(&self, id: GroupId) -> Option<&PlannerState> {
         self.memories.get(&id)
     }
 

@@ -244,7 +244,7 @@ fn is_order(job: &Job) -> bool {
 mod tests {
     use cfgserver_failover::detection::parse_info;
     use cfgserver_failover::planner::Order;
-    use cfgserver_model::{Facts, GroupName, RunId, Setting, Timestamp};
+    use cfgserver_model::{GroupName, InstanceInfo, RunId, Setting, Timestamp};
     use cfgserver_state::{Command, Entry, State, apply};
 
     use super::*;
@@ -271,7 +271,7 @@ mod tests {
         Address::new([10, 0, 0, 1].into(), 6379).unwrap()
     }
 
-    fn facts() -> Facts {
+    fn facts() -> InstanceInfo {
         parse_info(b"run_id:a\r\nrole:master\r\n").unwrap()
     }
 

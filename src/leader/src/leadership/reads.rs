@@ -32,7 +32,7 @@ enum Rank {
 }
 
 /// What becomes of a replica.
-enum Place {
+enum ReadRole {
     /// It serves reads.
     In,
     /// It serves none.
@@ -67,31 +67,31 @@ impl ReadWatch {
                     decided.map(|reads| reads.serves),
                     fitness(group, *address, rules, &seen),
                 ) {
-                    (Some(false), _) | (_, Fitness::Useless(_)) => Place::Out,
-                    (Some(true), _) => Place::In,
+                    (Some(false), _) | (_, Fitness::Useless(_)) => ReadRole::Out,
+                    (Some(true), _) => ReadRole::In,
                     // The first look waits until all can be judged.
                     (None, Fitness::Unknown) if committed.is_none() => continue 'groups,
-                    (None, Fitness::Fit) if serves || committed.is_none() => Place::In,
+                    (None, Fitness::Fit) if serves || committed.is_none() => ReadRole::In,
                     (None, Fitness::Fit) => {
                         let since = known_since.get(address).copied().unwrap_or(now);
                         fit_since.insert(*address, since);
                         if now.since(since) >= rules.read_return_after_seconds.saturating_mul(1_000) {
-                            Place::In
+                            ReadRole::In
                         } else {
-                            Place::Spare(Rank::Fit, 0)
+                            ReadRole::Spare(Rank::Fit, 0)
                         }
                     }
-                    (None, Fitness::Unknown) if serves => Place::In,
-                    (None, Fitness::Unknown) => Place::Out,
+                    (None, Fitness::Unknown) if serves => ReadRole::In,
+                    (None, Fitness::Unknown) => ReadRole::Out,
                     (None, Fitness::Behind(bytes)) => {
                         let rank = if serves { Rank::Serving } else { Rank::Unfit };
-                        Place::Spare(rank, bytes.unwrap_or(u64::MAX))
+                        ReadRole::Spare(rank, bytes.unwrap_or(u64::MAX))
                     }
                 };
                 match place {
-                    Place::In => _ = serving.insert(*address),
-                    Place::Spare(rank, behind) => _ = spares.insert((rank, behind, *address)),
-                    Place::Out => {}
+                    ReadRole::In => _ = serving.insert(*address),
+                    ReadRole::Spare(rank, behind) => _ = spares.insert((rank, behind, *address)),
+                    ReadRole::Out => {}
                 }
             }
             let missing = (rules.min_replicas_to_read as usize).saturating_sub(serving.len());
@@ -115,7 +115,7 @@ mod tests {
     use cfgserver_model::pools::{PoolConfig, PoolServer, ServerName};
     use cfgserver_model::ring::Rules;
     use cfgserver_model::testing::{ADDRESSES, facts, group, member};
-    use cfgserver_model::{Facts, ReadOverride, ReplicaLine, Role, Verdict};
+    use cfgserver_model::{InstanceInfo, ReadOverride, ReplicaLine, Role, Verdict};
     use cfgserver_state::{Command, Entry, FleetChange, NewGroup, PoolChange, apply};
 
     use super::*;
@@ -133,7 +133,7 @@ mod tests {
         now: u64,
     }
 
-    fn up(facts: Facts) -> Sighting {
+    fn up(facts: InstanceInfo) -> Sighting {
         Sighting {
             verdict: Verdict::Up,
             facts: Some(Arc::new(facts)),

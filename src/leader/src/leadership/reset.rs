@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cfgserver_failover::detection::Tally;
-use cfgserver_failover::planner::{Scene, unreachable};
+use cfgserver_failover::planner::{PlannerInput, unreachable};
 use cfgserver_model::resp::glob_matches;
 use cfgserver_model::{Address, Failover, Group, GroupId, Instant, NodeId, Sighting, Times};
 use cfgserver_state::{Command, Rejection, ResetGroup, State};
@@ -47,7 +47,7 @@ impl Reset {
             if group.failover.as_ref().is_some_and(Failover::is_undecided) {
                 return Err(WriteError::InProgress);
             }
-            let scene = Scene {
+            let scene = PlannerInput {
                 group,
                 sightings: &sightings(group.id),
                 tally: &Tally::default(),

@@ -9,7 +9,7 @@ mod steps;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_failover::planner::Elsewhere;
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::text::count;
 use cfgserver_model::{
     Address, GroupId, Instant, PrimaryWish, RedisClusterName, ShardNumber, ShardWish, Times, is_default,

@@ -12,7 +12,8 @@ use std::collections::BTreeSet;
 pub use access::{Access, Admission, Joined};
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Age, Facts, Group, GroupId, GroupName, HostName, Joining, Loaded, Membership, Role, RunId, Timestamp,
+    Address, Age, Group, GroupId, GroupName, HostName, InstanceInfo, Joining, Loaded, Membership, Role, RunId,
+    Timestamp,
 };
 use cfgserver_state::State;
 pub use check::{GroupData, NewcomerInfo, Newcomers, Objections, check_members};
@@ -119,20 +120,20 @@ pub(super) enum Newcomer {
 }
 
 /// The member that an instance follows.
-fn follows(group: &Group, facts: &Facts) -> Option<Address> {
+fn follows(group: &Group, facts: &InstanceInfo) -> Option<Address> {
     let named = group.with_names_found(facts);
     let followed = named.as_ref().unwrap_or(facts).primary;
     followed.filter(|followed| facts.role == Role::Replica && group.members.contains_key(followed))
 }
 
 /// Whether a replica has a whole copy, and gets what is written.
-fn has_copied(facts: &Facts) -> bool {
+fn has_copied(facts: &InstanceInfo) -> bool {
     let is_copying = facts.is_copying();
     (facts.primary_link_up && !is_copying) || defects::is_on(Mutation::JoinsBeforeItsCopy)
 }
 
 /// What an instance that joins is by its INFO.
-pub(super) fn judge(group: &Group, joining: &Joining, facts: &Facts) -> Newcomer {
+pub(super) fn judge(group: &Group, joining: &Joining, facts: &InstanceInfo) -> Newcomer {
     let (followed, is_copying) = (follows(group, facts), facts.is_copying());
     let may_discard = joining.may_discard || defects::is_on(Mutation::JoinsWithOtherData);
     let holds = || format!("holds {}", cfgserver_model::text::count(facts.keys, "key"));
@@ -170,7 +171,7 @@ pub(super) fn must_detach(
     state: &State,
     (group, membership): (&Group, &Membership),
     address: Address,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> bool {
     if facts.is_detached() || defects::is_on(Mutation::LeftAndServes) {
         return false;
@@ -199,19 +200,19 @@ pub(super) fn must_detach(
 /// Whether a master at the address of a former primary is that instance, started again without what `CONFIG REWRITE` had written:
 /// containers begin with the files of their image. Proxies that do not follow yet still write there, so that the address has no new
 /// owner but one with data of its own.
-fn is_restarted(state: &State, group: &Group, since: Timestamp, facts: &Facts) -> bool {
+fn is_restarted(state: &State, group: &Group, since: Timestamp, facts: &InstanceInfo) -> bool {
     let has_other_data = matches!(facts.loaded, Loaded::Snapshot(keys) if keys > 0) && !group.has_history_of(facts);
     facts.role == Role::Primary && began(state, facts) + START_MS >= since.0 && !has_other_data
 }
 
 /// When a process was started.
-fn began(state: &State, facts: &Facts) -> Age {
+fn began(state: &State, facts: &InstanceInfo) -> Age {
     state.header().now.0.saturating_sub(facts.uptime_s * 1_000)
 }
 
 /// Whether this is the former primary of a group that was split: by its process, by its data, or because it was put aside. Another server
 /// may have its address by now.
-pub fn is_former_primary(state: &State, group: &Group, facts: &Facts) -> bool {
+pub fn is_former_primary(state: &State, group: &Group, facts: &InstanceInfo) -> bool {
     let process = state.former_primary(group).and_then(|address| {
         let membership = state.membership(state.outsider(address)?)?;
         let left = membership.left.get(&address).and_then(|left| left.run_id.as_ref());
@@ -222,7 +223,7 @@ pub fn is_former_primary(state: &State, group: &Group, facts: &Facts) -> bool {
 }
 
 /// Whether the order of a visit may be written now. `facts` is the last INFO on its connection.
-pub fn may_order(state: &State, visit: &Visit, facts: &Facts, wall: Timestamp) -> bool {
+pub fn may_order(state: &State, visit: &Visit, facts: &InstanceInfo, wall: Timestamp) -> bool {
     let Some((group, membership)) = state.group(visit.group).zip(state.membership(visit.group)) else {
         return false;
     };
@@ -269,7 +270,8 @@ mod tests {
     #[test]
     fn only_the_checked_process_loses_data_and_only_if_an_operator_named_it() {
         let mut full = facts("new", Role::Primary);
-        let unfit = |joining: &Joining, facts: &Facts| matches!(judge(&group(), joining, facts), Newcomer::Unfit(_));
+        let unfit =
+            |joining: &Joining, facts: &InstanceInfo| matches!(judge(&group(), joining, facts), Newcomer::Unfit(_));
         assert!(unfit(&joining("new"), &full));
         let named = Joining {
             may_discard: true,
@@ -294,7 +296,7 @@ mod tests {
     #[test]
     fn an_instance_is_in_sync_only_with_the_primary() {
         let mut copy = facts("new", Role::Replica);
-        let judged = |facts: &Facts| judge(&group(), &joining("new"), facts);
+        let judged = |facts: &InstanceInfo| judge(&group(), &joining("new"), facts);
         assert_eq!(judged(&copy), Newcomer::InSync);
         copy.sync_in_progress = true;
         let from = ADDRESSES[0];
@@ -340,7 +342,8 @@ mod tests {
             membership
         };
         let state = State::default();
-        let must = |membership: &Membership, facts: &Facts| must_detach(&state, (&group(), membership), NEW, facts);
+        let must =
+            |membership: &Membership, facts: &InstanceInfo| must_detach(&state, (&group(), membership), NEW, facts);
         let mut back = facts(&"a".repeat(40), Role::Primary);
         assert!(must(&left(true), &back), "the process");
         assert!(!must(&left(false), &back), "it has never copied the group");

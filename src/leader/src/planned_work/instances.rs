@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    Elsewhere, Memory, Purpose, Scene, Unfit, hindrance, left_behind, missing_keys, needs_upgrade, replica_fault,
-    select,
+    FleetLookup, PlannerInput, PlannerState, Purpose, Unfit, hindrance, left_behind, missing_keys, needs_upgrade,
+    replica_fault, select,
 };
-use cfgserver_model::{Address, Facts, Group, Instant, Member, Role, Sighting, Times, Verdict};
+use cfgserver_model::{Address, Group, InstanceInfo, Instant, Member, Role, Sighting, Times, Verdict};
 use cfgserver_state::State;
 
 use crate::planned_work::Observed;
@@ -150,8 +150,8 @@ impl<'a> GroupView<'a> {
     }
 
     /// Lets the failover planner look at the group.
-    pub(super) fn with_scene<T>(self, look: impl FnOnce(&Scene<'_>, &Memory) -> T) -> T {
-        let scene = Scene {
+    pub(super) fn with_scene<T>(self, look: impl FnOnce(&PlannerInput<'_>, &PlannerState) -> T) -> T {
+        let scene = PlannerInput {
             group: self.group,
             sightings: self.seen,
             tally: &Tally::default(),
@@ -159,7 +159,7 @@ impl<'a> GroupView<'a> {
             node: 0,
             times: self.times,
         };
-        look(&scene, &Memory::new(self.now))
+        look(&scene, &PlannerState::new(self.now))
     }
 
     /// Why a replica would refuse writes as the primary, as far as that is certain.
@@ -268,7 +268,7 @@ pub(super) fn passes_on(state: &State, group: &Group, seen: &BTreeMap<Address, S
 }
 
 /// Whether a replica copies the primary, itself or through a bridge.
-fn follows_group(group: &Group, facts: &Facts) -> bool {
+fn follows_group(group: &Group, facts: &InstanceInfo) -> bool {
     let is_source = |followed| followed == group.primary || group.bridges.contains(&followed);
     facts.primary.is_some_and(is_source)
 }

@@ -53,7 +53,7 @@ pub enum KeyAccess {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Facts<'a> {
+pub struct CommandSpec<'a> {
     /// In lower case, `container|name` in a container.
     pub name: &'a str,
     pub categories: &'a [&'static str],
@@ -61,7 +61,7 @@ pub struct Facts<'a> {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    pub command: Facts<'a>,
+    pub command: CommandSpec<'a>,
     /// The argument behind its name.
     pub argument: Option<&'a Bytes>,
     pub channels: &'a [Bytes],
@@ -199,7 +199,7 @@ impl Selector {
     }
 
     fn allows_command(&self, subject: &Subject<'_>) -> bool {
-        let Facts { name, categories } = subject.command;
+        let CommandSpec { name, categories } = subject.command;
         let container = name.split_once('|').map(|(container, _)| container);
         let (mut allowed, mut arguments) = (false, Vec::new());
         for rule in &self.commands {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::pools::ReadRules;
-use crate::{Address, Facts, Group, Role, Sighting, Verdict};
+use crate::{Address, Group, InstanceInfo, Role, Sighting, Verdict};
 
 /// Whether a replica is fit to serve reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ pub fn fitness(group: &Group, address: Address, rules: &ReadRules, sightings: &B
 
 /// How many bytes a replica lacks that copies the keeper, which the primary does not list: its own offset beside what the primary had
 /// written by then.
-fn behind_keeper(group: &Group, facts: &Facts, seen: &Sighting, primary: &Sighting) -> Option<u64> {
+fn behind_keeper(group: &Group, facts: &InstanceInfo, seen: &Sighting, primary: &Sighting) -> Option<u64> {
     let replid = &facts.lineage.as_ref().filter(|_| group.follows_keeper(facts))?.replid;
     let written = primary.written.until(replid, seen.facts_at?)?;
     Some(written.saturating_sub(facts.replica_offset))
@@ -113,7 +113,7 @@ mod tests {
             of_primary.primary_offset = offset;
             written.note(&of_primary, Instant(at));
         }
-        let up = |facts: Facts, at: u64| Sighting {
+        let up = |facts: InstanceInfo, at: u64| Sighting {
             verdict: Verdict::Up,
             facts: Some(Arc::new(facts)),
             facts_at: Some(Instant(at)),

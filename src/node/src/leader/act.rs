@@ -7,7 +7,7 @@ use cfgserver_leader::conversations::{self, JobDone, KeptScan};
 use cfgserver_leader::leadership::LeaderAction;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::planned_work::{self, CleanOrder, Visit};
-use cfgserver_model::{Address, Facts, Group, GroupId, Host};
+use cfgserver_model::{Address, Group, GroupId, Host, InstanceInfo};
 use cfgserver_state::{Command, Outcome};
 
 use crate::leader::leadership::Leader;
@@ -32,7 +32,7 @@ pub(super) struct Looked {
 /// What came of a visit.
 pub(super) struct Visited {
     address: Address,
-    result: Result<Facts, AskError>,
+    result: Result<InstanceInfo, AskError>,
 }
 
 /// What came of an order to look through keys, and the connection for the next part.

@@ -19,9 +19,9 @@ use cfgserver_state::proxies::Registry;
 use cfgserver_state::{Command, State};
 use futures_util::future::BoxFuture;
 
-use crate::leader::Shared;
+use crate::leader::LeaderState;
 
-impl LeaderContext for Shared {
+impl LeaderContext for LeaderState {
     fn node(&self) -> NodeId {
         self.node
     }

@@ -1,6 +1,6 @@
 //! CFG EXPLAIN on the leader: what it knows of a group, looked at as the next plan would.
 
-use cfgserver_failover::planner::{Scene, Voices};
+use cfgserver_failover::planner::{PlannerInput, Voices};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::Group;
 
@@ -21,7 +21,7 @@ impl Leader {
             let voices: Voices = state.electorate().map(voice).collect();
             (votes.tally(&key, state.electorate(), now), voices)
         };
-        let scene = Scene {
+        let scene = PlannerInput {
             group,
             sightings: &self.shared.board.sightings(group.id),
             tally: &tally,

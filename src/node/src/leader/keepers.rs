@@ -4,9 +4,9 @@ use cfgserver_io::lock;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_state::keepers::KeeperRequest;
 
-use crate::leader::Shared;
+use crate::leader::LeaderState;
 
-pub(super) fn answer(shared: &Shared, request: KeeperRequest) -> Result<WriteReply, WriteError> {
+pub(super) fn answer(shared: &LeaderState, request: KeeperRequest) -> Result<WriteReply, WriteError> {
     let (mut keepers, now) = (lock(&shared.board.keepers), shared.now());
     match request {
         KeeperRequest::Report(report) => {

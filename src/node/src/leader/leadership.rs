@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cfgserver_failover::planner::Scene;
+use cfgserver_failover::planner::PlannerInput;
 use cfgserver_io::{lock, watch};
 use cfgserver_leader::conversations::{JobDone, KeptScan, LeaderSees, OrderConnection};
 use cfgserver_leader::leadership::{ConnectionId, LeaderEngine};
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use crate::leader::act::{Cleaned, Looked, Proposed, Visited};
 use crate::leader::operator_requests::{OperatorRequest, Reply, Wanted};
-use crate::leader::{Shared, plan_log};
+use crate::leader::{LeaderState, plan_log};
 
 /// How long leadership may take to leave after it was handed over.
 const LEAVE_LIMIT: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ const CLEANING_LIMIT: Duration = Duration::from_millis(200);
 
 /// A node's leadership of one term.
 pub(super) struct Leader {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LeaderState>,
     pub(super) term: Term,
     pub(super) engine: LeaderEngine<Reply>,
     /// The warnings that were logged and still hold.
@@ -49,7 +49,7 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub(super) fn new(shared: Arc<Shared>, term: Term) -> Self {
+    pub(super) fn new(shared: Arc<LeaderState>, term: Term) -> Self {
         Self {
             term,
             engine: LeaderEngine::new(shared.now()),
@@ -137,7 +137,7 @@ impl Leader {
     }
 
     fn plan(&mut self, id: GroupId) {
-        let Shared { board, clock, node, .. } = &*self.shared;
+        let LeaderState { board, clock, node, .. } = &*self.shared;
         let (state, now) = (board.state(), clock.now());
         let Some(group) = self.engine.ready(id, &state, now) else {
             if state.group(id).is_none() {
@@ -150,7 +150,7 @@ impl Leader {
             .votes()
             .of(self.term)
             .tally(&group.vote_key(), state.electorate(), now);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &board.sightings(id),
             tally: &tally,

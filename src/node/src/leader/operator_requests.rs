@@ -21,7 +21,7 @@ use cfgserver_state::proxies::ProxyRequest;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::leader::queue::Queue;
-use crate::leader::{Shared, keepers, proxies};
+use crate::leader::{LeaderState, keepers, proxies};
 
 /// What operators may have waiting at a leader. They are people: more is a script gone wild, and is refused.
 pub(super) const ASKS_MAX: usize = 1024;
@@ -63,7 +63,7 @@ impl Reply {
 
 /// The leader's desk.
 pub(super) struct OperatorRequests {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<LeaderState>,
     pub(super) asks: mpsc::Sender<OperatorRequest>,
     pub(super) fleets: Queue<FleetRequest>,
     pub(super) drains: Queue<PlannedRequest>,
@@ -186,7 +186,7 @@ impl LeaderApi for OperatorRequests {
     }
 }
 
-async fn reset(shared: &Shared, mut reset: Reset, by: By) -> Result<WriteReply, WriteError> {
+async fn reset(shared: &LeaderState, mut reset: Reset, by: By) -> Result<WriteReply, WriteError> {
     loop {
         if !shared.proposals.leadership().borrow().me {
             return Err(WriteError::NoLeader);

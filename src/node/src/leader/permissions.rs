@@ -11,7 +11,7 @@ use cfgserver_state::State;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use crate::leader::Shared;
+use crate::leader::LeaderState;
 
 /// Permissions change rarely, and what is refused shows in the instance's log of denials.
 const EVERY_MS: Age = 300_000;
@@ -29,34 +29,35 @@ const SCAN_EVERY_MS: Age = 100;
 const SLEEP_MS_MAX: Age = 10_000;
 
 /// An instance of a group.
-type Place = (GroupId, Address);
+type InstanceKey = (GroupId, Address);
 
 /// What came of asking.
-type Told = (Place, InstanceLogin, Result<Option<Reception>, OrderError>);
+type Told = (InstanceKey, InstanceLogin, Result<Option<Reception>, OrderError>);
 
 /// The instances, and when each is checked next.
 #[derive(Default)]
 struct Rounds {
-    targets: BTreeMap<Place, (InstanceLogin, Instant)>,
+    targets: BTreeMap<InstanceKey, (InstanceLogin, Instant)>,
     /// The processes that were checked. One that was started again may lack users that were never saved.
-    processes: BTreeMap<Place, Option<RunId>>,
-    queue: BTreeSet<(Instant, Place)>,
+    processes: BTreeMap<InstanceKey, Option<RunId>>,
+    queue: BTreeSet<(Instant, InstanceKey)>,
     /// Instances that refuse to list their users, and when they did.
-    secretive: BTreeMap<Place, Instant>,
+    secretive: BTreeMap<InstanceKey, Instant>,
 }
 
 impl Rounds {
     /// Follows the present members of a group. Another process is checked at once, as is an instance with another login, or other names of
     /// commands.
-    fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<Place> {
+    fn follow(&mut self, id: GroupId, group: Option<&Arc<Group>>, now: Instant) -> Vec<InstanceKey> {
         let members = group.into_iter().flat_map(|group| {
             let ours = group.members.iter().filter(|(_, member)| member.quarantine.is_none());
             ours.map(|(address, _)| InstanceLogin::new(*address, &group.config))
         });
-        let wanted: BTreeMap<Place, InstanceLogin> = members.map(|target| ((id, target.address), target)).collect();
+        let wanted: BTreeMap<InstanceKey, InstanceLogin> =
+            members.map(|target| ((id, target.address), target)).collect();
         let known = self.targets.range((id, Address::MIN)..).map(|(place, _)| place);
         let known = known.take_while(|(group, _)| *group == id);
-        let gone: Vec<Place> = known.filter(|place| !wanted.contains_key(place)).copied().collect();
+        let gone: Vec<InstanceKey> = known.filter(|place| !wanted.contains_key(place)).copied().collect();
         for place in &gone {
             if let Some((_, due)) = self.targets.remove(place) {
                 self.queue.remove(&(due, *place));
@@ -75,7 +76,7 @@ impl Rounds {
         gone
     }
 
-    fn set(&mut self, place: Place, target: InstanceLogin, due: Instant) {
+    fn set(&mut self, place: InstanceKey, target: InstanceLogin, due: Instant) {
         if let Some((_, before)) = self.targets.insert(place, (target, due)) {
             self.queue.remove(&(before, place));
         }
@@ -83,13 +84,13 @@ impl Rounds {
     }
 
     /// Whether an instance is asked for its users now.
-    fn asks_for_users(&self, place: &Place, now: Instant) -> bool {
+    fn asks_for_users(&self, place: &InstanceKey, now: Instant) -> bool {
         let refused_at = self.secretive.get(place);
         refused_at.is_none_or(|at| now.since(*at) >= USERS_EVERY_MS)
     }
 
     /// The next instance that is due. It is due again if the check has not ended within the usual period.
-    fn take(&mut self, now: Instant) -> Option<(Place, InstanceLogin)> {
+    fn take(&mut self, now: Instant) -> Option<(InstanceKey, InstanceLogin)> {
         let (_, place) = self.queue.first().copied().filter(|(due, _)| *due <= now)?;
         let target = self.targets.get(&place)?.0.clone();
         self.set(place, target.clone(), now.plus(EVERY_MS));
@@ -98,7 +99,7 @@ impl Rounds {
 }
 
 /// Runs until the node stops.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<LeaderState>) {
     let (board, clock) = (shared.board.clone(), shared.clock);
     let mut revision = board.watch_revision();
     let mut rounds = Rounds::default();
@@ -141,7 +142,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-fn take(shared: &Shared, rounds: &mut Rounds, (place, target, told): Told) {
+fn take(shared: &LeaderState, rounds: &mut Rounds, (place, target, told): Told) {
     // The instance was removed, or checked with another login.
     if rounds.targets.get(&place).is_none_or(|(known, _)| *known != target) {
         return;

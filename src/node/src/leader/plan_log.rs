@@ -1,6 +1,6 @@
 //! Log lines of the leader about its plans, for what no event reports.
 
-use cfgserver_failover::planner::{Action, HeldBack, Purpose, Scene, held_back, select};
+use cfgserver_failover::planner::{Action, HeldBack, PlannerInput, Purpose, held_back, select};
 use cfgserver_leader::leadership::PlanContext;
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{FailoverKind, Group, GroupId, Times};
@@ -77,7 +77,7 @@ pub(super) fn proposed(group: GroupId, command: &Command, result: &Result<WriteR
 }
 
 /// Logs once that automatic failover is off while this leader would act.
-pub(super) fn maintenance(scene: &Scene<'_>, planned: &PlanContext<'_>) {
+pub(super) fn maintenance(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if planned.held_back_before.is_none() && planned.memory.held_back_since().is_some() {
         let automatic = scene.group.config.automatic;
         info!(
@@ -96,7 +96,7 @@ pub(super) fn warnings(group: &Group, known: &mut Vec<String>, now: Vec<String>)
 }
 
 /// A defect of the planner; and the replicas that a failover which is about to open leaves out, and why.
-pub(super) fn plan(scene: &Scene<'_>, planned: &PlanContext<'_>) {
+pub(super) fn plan(scene: &PlannerInput<'_>, planned: &PlanContext<'_>) {
     if let Some(defect) = &planned.plan.defect {
         error!(target: "cfgserver::control", group = %scene.group.name, defect, "please report this");
     }

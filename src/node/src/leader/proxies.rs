@@ -5,9 +5,9 @@ use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_state::proxies::ProxyRequest;
 use tracing::info;
 
-use crate::leader::Shared;
+use crate::leader::LeaderState;
 
-pub(super) fn answer(shared: &Shared, request: ProxyRequest) -> Result<WriteReply, WriteError> {
+pub(super) fn answer(shared: &LeaderState, request: ProxyRequest) -> Result<WriteReply, WriteError> {
     let leading = *shared.proposals.leadership().borrow();
     if !leading.me {
         return Err(WriteError::NoLeader);

@@ -10,14 +10,14 @@ use cfgserver_leader::leadership::ReadWatch;
 use cfgserver_state::Command;
 use tracing::{info, warn};
 
-use crate::leader::Shared;
+use crate::leader::LeaderState;
 use crate::leader::services::next_term;
 
 /// All changes of this time are one entry of the log.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {
         let mut watch = ReadWatch::default();
@@ -28,7 +28,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     }
 }
 
-async fn look(shared: &Shared, watch: &mut ReadWatch) {
+async fn look(shared: &LeaderState, watch: &mut ReadWatch) {
     let state = shared.board.state();
     let mut pools = BTreeMap::new();
     for pool in state.pools().filter(|pool| pool.config.reads.read_replicas) {

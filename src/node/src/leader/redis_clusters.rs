@@ -10,10 +10,10 @@ use cfgserver_model::RedisClusterName;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::Shared;
+use super::LeaderState;
 
 /// Runs until the node stops.
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<LeaderState>) {
     let mut revision = shared.board.watch_revision();
     let (mut names, mut watches) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
@@ -33,7 +33,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
 }
 
 /// Watches one Redis Cluster until it is gone from the state, and returns its name.
-async fn watch(shared: &Shared, name: RedisClusterName) -> RedisClusterName {
+async fn watch(shared: &LeaderState, name: RedisClusterName) -> RedisClusterName {
     let mut watch = ClusterWatch::new(name.clone());
     let mut revision = shared.board.watch_revision();
     let mut leadership = shared.proposals.leadership();

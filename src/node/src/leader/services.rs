@@ -15,14 +15,14 @@ use cfgserver_model::Term;
 use cfgserver_raft::consensus::Leadership;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::leader::Shared;
+use crate::leader::LeaderState;
 use crate::leader::queue::{Asked, WAITING_MAX};
 
 /// How often former primaries are asked for their clients.
 const CLIENTS_EVERY: Duration = Duration::from_millis(500);
 
 /// Carries out requests about planned work, one after the other.
-pub(super) async fn plan_work(shared: Arc<Shared>, mut asked: mpsc::Receiver<Asked<PlannedRequest>>) {
+pub(super) async fn plan_work(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<PlannedRequest>>) {
     while let Some(Asked { request, by, reply }) = asked.recv().await {
         // A client that disconnected needs no answer.
         _ = reply.send(conversations::plan_work(shared.as_ref(), &request, by).await);
@@ -30,13 +30,13 @@ pub(super) async fn plan_work(shared: Arc<Shared>, mut asked: mpsc::Receiver<Ask
 }
 
 /// Carries out `CFG PLAN` and `CFG APPLY`, one after the other.
-pub(super) async fn apply_fleets(shared: Arc<Shared>, mut asked: mpsc::Receiver<Asked<FleetRequest>>) {
+pub(super) async fn apply_fleets(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<FleetRequest>>) {
     while let Some(Asked { request, by, reply }) = asked.recv().await {
         _ = reply.send(conversations::apply_fleet(shared.as_ref(), &request, by).await);
     }
 }
 
-pub(super) async fn watch_former_clients(shared: Arc<Shared>) {
+pub(super) async fn watch_former_clients(shared: Arc<LeaderState>) {
     loop {
         tokio::time::sleep(CLIENTS_EVERY).await;
         conversations::look_at_former_clients(shared.as_ref()).await;
@@ -44,7 +44,7 @@ pub(super) async fn watch_former_clients(shared: Arc<Shared>) {
 }
 
 /// Looks for nodes of other clusters while this one may not act yet.
-pub(super) async fn watch_others(shared: Arc<Shared>) {
+pub(super) async fn watch_others(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     let mut revision = shared.board.watch_revision();
     let mut looks = StandingLooks::default();
@@ -62,14 +62,14 @@ pub(super) async fn watch_others(shared: Arc<Shared>) {
     }
 }
 
-pub(super) async fn roll_out(shared: Arc<Shared>) {
+pub(super) async fn roll_out(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {
         conversations::roll_out(shared.as_ref(), term).await;
     }
 }
 
-pub(super) async fn watch_keepers(shared: Arc<Shared>) {
+pub(super) async fn watch_keepers(shared: Arc<LeaderState>) {
     let mut leadership = shared.proposals.leadership();
     while let Some(term) = next_term(&mut leadership).await {
         conversations::watch_keepers(shared.as_ref(), term).await;
@@ -88,7 +88,7 @@ pub(super) async fn next_term(leadership: &mut watch::Receiver<Leadership>) -> O
 }
 
 /// Answers questions about settings. Only one at a time asks all instances, and the others do not wait for it.
-pub(super) async fn answer_queries(shared: Arc<Shared>, mut asked: mpsc::Receiver<Asked<SettingsQuery>>) {
+pub(super) async fn answer_queries(shared: Arc<LeaderState>, mut asked: mpsc::Receiver<Asked<SettingsQuery>>) {
     let shared = &shared;
     let (surveys, mut wanted) = mpsc::channel::<(String, oneshot::Sender<_>)>(WAITING_MAX);
     let answer = async move {

@@ -12,10 +12,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::connection::{Connection, News, failure};
-use super::{Shared, lock};
+use super::{ProbeState, lock};
 
 pub(super) struct Instance {
-    shared: Arc<Shared>,
+    shared: Arc<ProbeState>,
     context: Arc<watch::Sender<GroupContext>>,
     probe: InstanceProbe,
     connections: [Connection; 2],
@@ -24,7 +24,7 @@ pub(super) struct Instance {
 impl Instance {
     /// Watches until `stop` is cancelled, which the task checks when the context changes.
     pub(super) async fn run(
-        shared: Arc<Shared>,
+        shared: Arc<ProbeState>,
         context: Arc<watch::Sender<GroupContext>>,
         address: Address,
         stop: CancellationToken,
@@ -65,7 +65,7 @@ impl Instance {
         instance.shared.board.drop_sighting(group, address);
     }
 
-    fn new(shared: Arc<Shared>, context: Arc<watch::Sender<GroupContext>>, address: Address) -> Self {
+    fn new(shared: Arc<ProbeState>, context: Arc<watch::Sender<GroupContext>>, address: Address) -> Self {
         let known = context.borrow().clone();
         let phase = Phase::of(known.group.id, address);
         let probe = shared.turn(address, &mut Vec::new(), |turn| {

@@ -11,7 +11,7 @@ use cfgserver_state::State;
 use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 
-use super::Shared;
+use super::ProbeState;
 use super::instance::Instance;
 
 struct Watched {
@@ -20,7 +20,7 @@ struct Watched {
 }
 
 struct Roster {
-    shared: Arc<Shared>,
+    shared: Arc<ProbeState>,
     wanted: probing::Roster,
     tasks: Tasks,
     groups: BTreeMap<GroupId, Watched>,
@@ -28,7 +28,7 @@ struct Roster {
 
 /// Follows the board's state until the node stops.
 pub(super) async fn run(
-    shared: Arc<Shared>,
+    shared: Arc<ProbeState>,
     node: NodeId,
     mut leadership: watch::Receiver<Option<(NodeId, Term)>>,
     tasks: Tasks,

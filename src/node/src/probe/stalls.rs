@@ -5,9 +5,9 @@ use std::sync::Arc;
 use cfgserver_failover::probing::TICK_MS;
 use tracing::warn;
 
-use super::{Shared, lock};
+use super::{ProbeState, lock};
 
-pub(super) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<ProbeState>) {
     loop {
         shared.clock.sleep_until(shared.clock.now().plus(TICK_MS)).await;
         let runtime_settings = shared.board.runtime_settings();

@@ -10,7 +10,7 @@ use cfgserver_model::GroupId;
 use tokio::sync::Notify;
 use tracing::debug;
 
-use super::{Shared, Votes, lock};
+use super::{ProbeState, Votes, lock};
 
 /// The groups about which this node may think something else than before. Bounded by the number of groups.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Changes {
 }
 
 /// Sends reports as long as the node has leaders.
-pub(super) async fn run(shared: Arc<Shared>, votes: Arc<dyn Votes>) {
+pub(super) async fn run(shared: Arc<ProbeState>, votes: Arc<dyn Votes>) {
     let mut leadership = votes.leadership();
     let mut reporter = VoteReporter::new(shared.clock.wall().0);
     loop {
@@ -58,7 +58,7 @@ pub(super) async fn run(shared: Arc<Shared>, votes: Arc<dyn Votes>) {
 }
 
 /// Sends one report after another to the same leader.
-async fn report(reporter: &mut VoteReporter, shared: &Shared, votes: &dyn Votes) {
+async fn report(reporter: &mut VoteReporter, shared: &ProbeState, votes: &dyn Votes) {
     let clock = shared.clock;
     while let Some(due) = reporter.due() {
         tokio::select! {

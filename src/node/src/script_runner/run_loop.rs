@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use cfgserver_model::runtime_settings::Period;
-use cfgserver_model::{Age, Event, EventKind, GroupId, Naming, Place, Revision, Switch};
+use cfgserver_model::{Age, Endpoint, Event, EventKind, GroupId, Naming, Revision, Switch};
 use cfgserver_state::State;
 use cfgserver_state::scripts::{
     CommandLine, End, JobId, JobResult, JobState, Queue, ReconfigRole, reconfig_script, scripts_for,
@@ -128,7 +128,7 @@ impl RunLoop {
         self.leads_since = Some(state.revision());
         let wall = self.parts.clock.time();
         let naming = state.header().shared.naming();
-        let from = |switch: &Switch| Place {
+        let from = |switch: &Switch| Endpoint {
             address: switch.from,
             host: switch.from_host.clone().filter(|_| naming == Naming::Names),
         };

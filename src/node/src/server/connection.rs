@@ -38,7 +38,7 @@ use super::registry::Registration;
 use super::socket::{address_text, close, reset};
 use super::threads::serve_on;
 use super::topics::Topics;
-use super::{Shared, users};
+use super::{ServerState, users};
 use crate::events::Subscription;
 use crate::proxies::ConnectedProxy;
 
@@ -52,7 +52,7 @@ pub(super) async fn serve(
     stream: Stream,
     listener_mode: ListenerMode,
     registration: Registration,
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
 ) {
     let input = Input::new(shared.options.limits);
     Connection::new(&stream, listener_mode, registration, input, shared)
@@ -66,7 +66,7 @@ pub(super) async fn serve_from(
     listener_mode: ListenerMode,
     registration: Registration,
     (input, first): (Input, Request),
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
 ) {
     let mut connection = Connection::new(&stream, listener_mode, registration, input, shared);
     connection.requests.push_back(first);
@@ -74,7 +74,7 @@ pub(super) async fn serve_from(
 }
 
 struct Connection {
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     registration: Registration,
     session: Session,
     input: Input,
@@ -159,7 +159,7 @@ impl Connection {
         listener_mode: ListenerMode,
         registration: Registration,
         input: Input,
-        shared: Arc<Shared>,
+        shared: Arc<ServerState>,
     ) -> Self {
         let (peer, local) = (address_text(stream.peer_addr()), address_text(stream.local_addr()));
         trace!(target: "cfgserver::server", id = registration.id(), peer, "connected");
@@ -229,7 +229,7 @@ impl Connection {
     }
 
     /// Delivers events, answers requests, and sends as much as the socket accepts.
-    fn step(&mut self, stream: &Stream, shared: &Shared) -> io::Result<Next> {
+    fn step(&mut self, stream: &Stream, shared: &ServerState) -> io::Result<Next> {
         let now = self.shared.clock.now();
         self.take_requests(now);
         if !self.on_subscriber_thread && self.requests.iter().any(subscribes) {
@@ -284,7 +284,7 @@ impl Connection {
     }
 
     /// Delivers events and answers requests, all from one state. Returns the request of another node, if there is one.
-    fn answer(&mut self, now: Instant, shared: &Shared) -> Option<Request> {
+    fn answer(&mut self, now: Instant, shared: &ServerState) -> Option<Request> {
         if matches!(self.phase, Phase::Flushing | Phase::Closed | Phase::Reset) {
             self.subscription = None;
             return None;

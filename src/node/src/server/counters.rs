@@ -12,7 +12,7 @@ use cfgserver_io::lock;
 use cfgserver_model::Revision;
 use cfgserver_model::access::Reason;
 
-use super::Shared;
+use super::ServerState;
 
 const SAMPLE_EVERY: Duration = Duration::from_millis(500);
 /// How many sampling periods a rate is averaged over.
@@ -72,7 +72,7 @@ impl Counters {
     }
 }
 
-impl Shared {
+impl ServerState {
     pub(super) fn stats(&self, revision: Revision) -> Stats {
         let counters = &self.counters;
         let (channels, patterns) = self.registry.topics();
@@ -99,7 +99,7 @@ impl Shared {
 }
 
 /// Measures rates, and looks what is wrong with the node, for ever.
-pub(super) async fn sample(shared: Arc<Shared>) {
+pub(super) async fn sample(shared: Arc<ServerState>) {
     let counters = &shared.counters;
     let (mut samples, mut self_check) = (VecDeque::new(), SelfCheck::default());
     loop {

@@ -20,7 +20,7 @@ use cfgserver_model::resp::{Reply, Request};
 use cfgserver_state::sentinel::errors::{self, ReplyKind};
 use tracing::debug;
 
-use super::Shared;
+use super::ServerState;
 use super::local::with_random_bytes;
 use super::over_limit::Slot;
 use super::socket::{address_text, close, write};
@@ -32,7 +32,7 @@ const IDLE: Duration = Duration::from_secs(150);
 const TRANSFER: Duration = Duration::from_secs(10);
 
 /// Serves a connection until it ends, or a newer one needs its place.
-pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<Shared>) {
+pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<ServerState>) {
     let served = tokio::select! {
         biased;
         () = slot.revoked().cancelled() => Ok(()),
@@ -43,7 +43,7 @@ pub(super) async fn serve(stream: Stream, slot: Slot, shared: Arc<Shared>) {
     }
 }
 
-async fn serve_requests(stream: &Stream, shared: &Arc<Shared>) -> io::Result<()> {
+async fn serve_requests(stream: &Stream, shared: &Arc<ServerState>) -> io::Result<()> {
     let stopping = shared.tasks.stopping();
     let mut input = BytesMut::new();
     // The first request is due at once, and before it the TLS handshake.
@@ -81,7 +81,7 @@ async fn receive(
     stream: &Stream,
     input: &mut BytesMut,
     idle: Duration,
-    shared: &Shared,
+    shared: &ServerState,
 ) -> io::Result<Option<Result<HttpRequest, HttpResponse>>> {
     let begun = async {
         while input.is_empty() {
@@ -107,7 +107,7 @@ async fn receive(
 }
 
 /// Waits for more bytes. Returns whether the client still sends.
-async fn read(stream: &Stream, input: &mut BytesMut, shared: &Shared) -> io::Result<bool> {
+async fn read(stream: &Stream, input: &mut BytesMut, shared: &ServerState) -> io::Result<bool> {
     stream.readable().await?;
     let count = stream.take_arrived(input)?;
     shared.counters.input(count.unwrap_or(0));
@@ -119,7 +119,7 @@ async fn send(
     method: Method,
     keeps_open: bool,
     response: HttpResponse,
-    shared: &Shared,
+    shared: &ServerState,
 ) -> io::Result<()> {
     let head = response.head(keeps_open);
     let mut body = response.into_body();
@@ -145,7 +145,7 @@ fn refusal_of_all_but_probes(stream: &Stream, target: &str) -> Option<HttpRespon
 }
 
 /// Compresses the response for a client that can read that. Large ones take a while.
-async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<Shared>) -> HttpResponse {
+async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<ServerState>) -> HttpResponse {
     if !request.takes_gzip {
         return response;
     }
@@ -158,7 +158,7 @@ async fn compressed(response: HttpResponse, request: &HttpRequest, shared: &Arc<
         .unwrap_or(plain)
 }
 
-async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<Shared>) -> HttpResponse {
+async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<ServerState>) -> HttpResponse {
     let route = Route::of(&request.target);
     let is_for_probes = matches!(&route, Ok(Route::Node(page)) if page.is_for_probes());
     if !is_for_probes && let Some(refusal) = refusal_of_all_but_probes(stream, &request.target) {
@@ -194,7 +194,7 @@ async fn respond(request: &HttpRequest, stream: &Stream, shared: &Arc<Shared>) -
     }
 }
 
-impl Shared {
+impl ServerState {
     /// Carries a request out, and returns its reply.
     pub(super) async fn ask(self: &Arc<Self>, session: &mut Session, request: &Request) -> Reply {
         self.counters.command();

@@ -10,7 +10,7 @@ use cfgserver_io::net::{Listener, Stream};
 use tracing::{info, warn};
 
 use super::registry::ConnectionKind;
-use super::{Shared, connection, http, over_limit};
+use super::{ServerState, connection, http, over_limit};
 
 /// Pause after a failed accept: without it a process that is out of descriptors would try in a busy loop.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -24,7 +24,7 @@ pub(super) enum Service {
 }
 
 /// Accepts connections for ever.
-pub(super) async fn accept(listener: Listener, service: Service, shared: Arc<Shared>) {
+pub(super) async fn accept(listener: Listener, service: Service, shared: Arc<ServerState>) {
     let mut failures = 0_u64;
     loop {
         match listener.accept().await {
@@ -46,7 +46,7 @@ pub(super) async fn accept(listener: Listener, service: Service, shared: Arc<Sha
     }
 }
 
-fn is_refused(client: IpAddr, service: Service, shared: &Shared) -> bool {
+fn is_refused(client: IpAddr, service: Service, shared: &ServerState) -> bool {
     service == Service::Resp(ListenerMode::LegacyProxy) && !shared.proxy_clients.admits(client, shared.clock.now())
 }
 
@@ -58,7 +58,7 @@ fn is_about_one_connection(error: &io::Error) -> bool {
 
 /// Serves a connection, or lets it wait for its refusal when the limit is reached. When there are too many of those as
 /// well, no further connection is accepted.
-async fn admit(stream: Stream, service: Service, shared: &Arc<Shared>) {
+async fn admit(stream: Stream, service: Service, shared: &Arc<ServerState>) {
     if let Err(error) = stream.prepare() {
         // The client has left already: the first read will fail.
         info!(target: "cfgserver::server", %error, "cannot set socket options");

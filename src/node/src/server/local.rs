@@ -10,10 +10,10 @@ use cfgserver_model::runtime_settings::RuntimeSetting;
 use cfgserver_state::sentinel::errors;
 use tracing::{debug, info, warn};
 
-use super::Shared;
+use super::ServerState;
 use crate::board::Board;
 
-impl Shared {
+impl ServerState {
     /// Carries out `act`; `peer` is the client that requested it.
     pub(super) fn act(&self, act: Local, peer: &str) {
         let now = self.clock.now();

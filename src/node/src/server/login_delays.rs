@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use cfgserver_io::lock;
 use cfgserver_model::{Age, Instant};
 
-use super::Shared;
+use super::ServerState;
 
 const ADDRESSES_MAX: usize = 4_096;
 /// Delay after the first wrong password.
@@ -46,7 +46,7 @@ impl LoginDelays {
     }
 }
 
-impl Shared {
+impl ServerState {
     /// Resolves when the reply to a wrong password from `peer` may be sent, or the server stops.
     pub(super) fn hold_back_login(&self, peer: &str) -> impl Future<Output = ()> + Send + 'static {
         let clock = self.clock;

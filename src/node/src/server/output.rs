@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use cfgserver_io::net::Stream;
 use cfgserver_model::resp::{Protocol, Reply, encode};
 
-use super::Shared;
+use super::ServerState;
 use super::socket::write;
 
 /// An encoded reply from this size on is not copied.
@@ -61,7 +61,7 @@ impl Output {
     }
 
     /// Sends as much as the socket accepts without waiting.
-    pub(super) fn send(&mut self, stream: &Stream, shared: &Shared) -> io::Result<()> {
+    pub(super) fn send(&mut self, stream: &Stream, shared: &ServerState) -> io::Result<()> {
         while let Some(first) = self.ahead.front_mut() {
             let before = first.len();
             write(stream, first, shared)?;

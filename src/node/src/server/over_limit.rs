@@ -24,7 +24,7 @@ use super::classify::is_for_operators;
 use super::input::{Input, Read};
 use super::registry::{ConnectionKind, Registration};
 use super::socket::{close_with, reset};
-use super::{Shared, connection};
+use super::{ServerState, connection};
 
 const REFUSAL: &str = "ERR max number of clients reached";
 /// An old proxy sends its first request sooner than this. A connection that is silent for longer is no old proxy: it
@@ -41,7 +41,7 @@ enum First {
 }
 
 /// Waits for the first request, then serves the connection or refuses it.
-pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot: Slot, shared: Arc<Shared>) {
+pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot: Slot, shared: Arc<ServerState>) {
     let accepted = shared.clock.now();
     let mut input = Input::new(shared.options.limits);
     let first = first_request(&stream, &mut input, &slot, &shared).await;
@@ -70,7 +70,7 @@ pub(super) async fn serve(stream: Stream, listener_mode: ListenerMode, mut slot:
     }
 }
 
-async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: &Shared) -> First {
+async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: &ServerState) -> First {
     let limit = Duration::from_millis(shared.options.over_limit_ms);
     let stopping = shared.tasks.stopping();
     tokio::select! {
@@ -83,7 +83,7 @@ async fn first_request(stream: &Stream, input: &mut Input, slot: &Slot, shared: 
     }
 }
 
-async fn read_request(stream: &Stream, input: &mut Input, shared: &Shared) -> io::Result<First> {
+async fn read_request(stream: &Stream, input: &mut Input, shared: &ServerState) -> io::Result<First> {
     loop {
         match input.next(shared.clock.now()) {
             Ok(Some(request)) => return Ok(First::Request(request)),
@@ -101,7 +101,12 @@ async fn read_request(stream: &Stream, input: &mut Input, shared: &Shared) -> io
 
 /// Registers the connection, if its first request gives it access to the reserve or another connection has ended
 /// meanwhile.
-fn register(request: &Request, stream: &Stream, listener_mode: ListenerMode, shared: &Shared) -> Option<Registration> {
+fn register(
+    request: &Request,
+    stream: &Stream,
+    listener_mode: ListenerMode,
+    shared: &ServerState,
+) -> Option<Registration> {
     let kind = if listener_mode == ListenerMode::LegacyProxy {
         ConnectionKind::Client
     } else if shared.peers.is_peer_request(request.name()) {

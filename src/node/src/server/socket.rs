@@ -9,7 +9,7 @@ use cfgserver_io::net::Stream;
 use cfgserver_model::resp::{Protocol, Reply, encode};
 use tokio::io::AsyncWriteExt;
 
-use super::Shared;
+use super::ServerState;
 
 /// How long a closing connection is still read, see [`linger`].
 const LINGER: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ pub(super) fn address_text(address: io::Result<SocketAddr>) -> String {
 }
 
 /// Sends `error` and closes the connection.
-pub(super) async fn close_with(stream: &Stream, error: &str, shared: &Shared) {
+pub(super) async fn close_with(stream: &Stream, error: &str, shared: &ServerState) {
     let mut output = BytesMut::new();
     let error = Reply::error(error.to_owned());
     encode(&error, Protocol::Resp2, &mut output);
@@ -47,7 +47,7 @@ pub(super) fn reset(stream: Stream) {
 }
 
 /// Sends as much as the socket accepts without waiting.
-pub(super) fn write(stream: &Stream, output: &mut impl Buf, shared: &Shared) -> io::Result<()> {
+pub(super) fn write(stream: &Stream, output: &mut impl Buf, shared: &ServerState) -> io::Result<()> {
     let count = stream.send_ready(output)?;
     shared.counters.output(count);
     Ok(())
@@ -55,7 +55,7 @@ pub(super) fn write(stream: &Stream, output: &mut impl Buf, shared: &Shared) -> 
 
 /// Closes a connection in order. While the server stops, it does not wait for the client: it only sends what the connection
 /// still holds.
-pub(super) async fn close(mut stream: &Stream, shared: &Shared) {
+pub(super) async fn close(mut stream: &Stream, shared: &ServerState) {
     if shared.tasks.stopping().is_cancelled() {
         // An error means that the client has left already.
         _ = tokio::time::timeout(LINGER, stream.shutdown()).await;

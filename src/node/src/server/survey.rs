@@ -9,12 +9,12 @@ use cfgserver_api::status::Loads;
 use cfgserver_api::view::View;
 use cfgserver_model::resp::Reply;
 
-use crate::server::Shared;
+use crate::server::ServerState;
 
 /// Time between two checks of the age of the metrics.
 const PREPARE_EVERY: Duration = Duration::from_millis(500);
 
-impl Shared {
+impl ServerState {
     /// Makes the reply when its turn comes: one at a time, so that many clients cannot keep all processors busy. There is
     /// none only while the node stops.
     pub(super) async fn survey(self: Arc<Self>, survey: Survey) -> Option<Reply> {

@@ -8,10 +8,10 @@ use cfgserver_model::access::Login;
 use cfgserver_model::resp::Limits;
 use tracing::{info, warn};
 
-use super::Shared;
+use super::ServerState;
 
 /// Whether the client can do nothing before it has logged in.
-pub(super) fn must_log_in(session: &Session, shared: &Shared) -> bool {
+pub(super) fn must_log_in(session: &Session, shared: &ServerState) -> bool {
     match session.login() {
         Some(Login::Required) => true,
         Some(Login::Unsettled) => !shared.board.state().users().default_user().is_open(),
@@ -20,7 +20,7 @@ pub(super) fn must_log_in(session: &Session, shared: &Shared) -> bool {
 }
 
 /// The limits of the next request: tight as long as the client has to log in.
-pub(super) fn limits(must_log_in: bool, shared: &Shared) -> Limits {
+pub(super) fn limits(must_log_in: bool, shared: &ServerState) -> Limits {
     if must_log_in {
         Limits::BEFORE_LOGIN
     } else {
@@ -29,7 +29,7 @@ pub(super) fn limits(must_log_in: bool, shared: &Shared) -> Limits {
 }
 
 /// Follows the users of the cluster.
-pub(super) async fn follow(shared: Arc<Shared>) {
+pub(super) async fn follow(shared: Arc<ServerState>) {
     let (mut revision, mut settled) = (shared.board.watch_revision(), shared.board.watch_settled());
     let mut exposure = None;
     loop {

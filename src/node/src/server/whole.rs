@@ -11,12 +11,12 @@ use cfgserver_state::sentinel::errors;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Shared;
+use super::ServerState;
 
 /// How long the leader may take to add its part: it may just have died, and the document is needed then.
 const REST_LIMIT: Duration = Duration::from_secs(1);
 
-impl Shared {
+impl ServerState {
     /// The document that a client has asked for.
     pub(super) async fn whole(self: Arc<Self>, mut session: Session, made: Survey, whole: Whole) -> Reply {
         let audience = session.audience();

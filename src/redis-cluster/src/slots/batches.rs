@@ -3,8 +3,8 @@
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::data_size;
 use cfgserver_model::{
-    Address, Age, AtomicWay, ClusterPicture, Facts, Failing, Migration, PictureNode, SlotBatch, SlotMove, SlotRoute,
-    SlotWork, Slots, Timestamp,
+    Address, Age, AtomicWay, ClusterPicture, Failing, InstanceInfo, Migration, PictureNode, SlotBatch, SlotMove,
+    SlotRoute, SlotWork, Slots, Timestamp,
 };
 
 use super::primary_for;
@@ -41,7 +41,11 @@ pub fn big_key_bytes(picture: &ClusterPicture) -> u64 {
 }
 
 /// Why a node cannot take so many bytes of another one. The text begins with its address.
-pub(super) fn fault_of_move(giver: &Facts, (address, taker): (Address, &Facts), bytes: u64) -> Option<String> {
+pub(super) fn fault_of_move(
+    giver: &InstanceInfo,
+    (address, taker): (Address, &InstanceInfo),
+    bytes: u64,
+) -> Option<String> {
     if bytes > 0 && !taker.release.can_follow(&giver.release) {
         return Some(format!(
             "{address} runs {}, and cannot take keys of {}",

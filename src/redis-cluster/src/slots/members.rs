@@ -1,7 +1,7 @@
 //! Spares join as new shards and replicas, and nodes that are not needed any more become spares.
 
 use cfgserver_model::{
-    ClusterNodeId, ClusterWork, Facts, JoiningNode, NodeAnswers, PictureNode, Role, ShardNumber, SlotWork,
+    ClusterNodeId, ClusterWork, InstanceInfo, JoiningNode, NodeAnswers, PictureNode, Role, ShardNumber, SlotWork,
 };
 
 use super::primary_for;
@@ -192,8 +192,8 @@ pub(super) fn take_back(scene: &ClusterScene<'_>) -> Next {
 
 /// Whether the keys of a former primary are from a snapshot that is not newer than what its successor had when it took over. Each of them
 /// has a later state elsewhere, or was deleted. Keys from an append-only file, or of a process that only hung, may be the only copies.
-fn has_outdated_keys(former: &Facts, successor: &Facts) -> bool {
-    let continued = |facts: &Facts| facts.lineage.as_ref()?.replid2.clone();
+fn has_outdated_keys(former: &InstanceInfo, successor: &InstanceInfo) -> bool {
+    let continued = |facts: &InstanceInfo| facts.lineage.as_ref()?.replid2.clone();
     let is_older = match continued(successor) {
         // A successor that was restarted does not show what it took over.
         None => false,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::text::{count, data_size, span};
 use cfgserver_model::{
-    Address, ClusterNodeId, ClusterPicture, Facts, Measure, Shard, ShardNumber, SlotGoal, SlotMove, SlotPlan,
+    Address, ClusterNodeId, ClusterPicture, InstanceInfo, Measure, Shard, ShardNumber, SlotGoal, SlotMove, SlotPlan,
     SlotRoute, SlotSize, SlotSizes, Slots,
 };
 
@@ -37,7 +37,7 @@ struct Side<'a> {
     number: Option<ShardNumber>,
     id: ClusterNodeId,
     address: Address,
-    facts: &'a Facts,
+    facts: &'a InstanceInfo,
 }
 
 struct Planner<'a> {

@@ -1,7 +1,7 @@
 //! What an instance still has of its replication history, and where a keeper goes on in it.
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Facts, Role};
+use cfgserver_model::{InstanceInfo, Role};
 
 use super::extent::Extent;
 
@@ -41,7 +41,7 @@ impl Backlog {
     pub const MISSING: &str = "it keeps no replication backlog yet: it never had a replica";
 
     /// `first` is the first byte of the backlog, if there is one.
-    pub fn read(facts: &Facts, first: Option<u64>) -> Result<Self, &'static str> {
+    pub fn read(facts: &InstanceInfo, first: Option<u64>) -> Result<Self, &'static str> {
         if facts.loading || (facts.role == Role::Replica && !facts.primary_link_up) {
             return Err("it has no link to its primary");
         }

@@ -1,7 +1,7 @@
 //! A primary that a keeper follows takes the keeper for a replica. This says when that does harm.
 
 use cfgserver_model::resp::info_fields;
-use cfgserver_model::{Facts, Role};
+use cfgserver_model::{InstanceInfo, Role};
 
 /// What the INFO of a primary shows while a keeper follows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl FollowedPrimary {
 
 /// Whether a keeper that follows an instance with these facts would count for `min-replicas-to-write`. Writes would go on that no
 /// other instance has.
-pub fn counts_keepers(facts: &Facts) -> bool {
+pub fn counts_keepers(facts: &InstanceInfo) -> bool {
     facts.role == Role::Primary && facts.needs_replicas
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use cfgserver_model::text::lost;
-use cfgserver_model::{Address, Event, EventKind, GroupId, GroupName, InstanceRef, Naming, Place, Revision};
+use cfgserver_model::{Address, Endpoint, Event, EventKind, GroupId, GroupName, InstanceRef, Naming, Revision};
 
 use crate::State;
 
@@ -41,9 +41,9 @@ pub struct Published {
     /// The group that it is about.
     pub group: Option<GroupId>,
     /// Of `+switch-master`: where the primary was, and where it is.
-    pub switch: Option<(Place, Place)>,
+    pub switch: Option<(Endpoint, Endpoint)>,
     /// Of `+monitor`: the group's name and where its primary is.
-    pub monitored: Option<(GroupName, Place)>,
+    pub monitored: Option<(GroupName, Endpoint)>,
     /// How loud it is.
     pub level: Level,
     pub channel: &'static str,
@@ -52,7 +52,7 @@ pub struct Published {
 
 impl Published {
     /// A `+switch-master` with `from` as the old address.
-    pub fn switch(group: GroupId, name: &GroupName, revision: Option<Revision>, from: Place, to: Place) -> Self {
+    pub fn switch(group: GroupId, name: &GroupName, revision: Option<Revision>, from: Endpoint, to: Endpoint) -> Self {
         Self {
             revision,
             group: Some(group),
@@ -65,7 +65,7 @@ impl Published {
     }
 
     /// The same `+switch-master` for group `name`. Other events stay as they are.
-    pub fn switched(&self, name: &GroupName, from: Place, to: Place) -> Self {
+    pub fn switched(&self, name: &GroupName, from: Endpoint, to: Endpoint) -> Self {
         let mut event = self.clone();
         if event.switch.is_some() {
             event.payload = Bytes::from(switch_payload(name, &from, &to));
@@ -104,17 +104,17 @@ struct Places<'a> {
 }
 
 impl Places<'_> {
-    fn of(&self, address: Address) -> Place {
+    fn of(&self, address: Address) -> Endpoint {
         self.by(address, |around| [around.after, around.before])
     }
 
     /// The place that a primary has left. Another member may have got its address in the same entry.
-    fn former(&self, address: Address) -> Place {
+    fn former(&self, address: Address) -> Endpoint {
         self.by(address, |around| [around.before, around.after])
     }
 
     /// The place by the first of `states` that has a host name for it.
-    fn by(&self, address: Address, states: fn(Around<'_>) -> [&State; 2]) -> Place {
+    fn by(&self, address: Address, states: fn(Around<'_>) -> [&State; 2]) -> Endpoint {
         let naming = |around: &Around<'_>| around.after.header().shared.naming();
         let around = self.around.filter(|around| naming(around) == Naming::Names);
         let states = around.map(states);
@@ -123,7 +123,7 @@ impl Places<'_> {
             .flatten()
             .filter_map(|state| state.group(self.group?));
         let host = groups.filter_map(|group| group.hosts.get(&address)).next().cloned();
-        Place { address, host }
+        Endpoint { address, host }
     }
 }
 
@@ -262,12 +262,12 @@ fn render(kind: &EventKind, places: &Places<'_>) -> (&'static str, String) {
 }
 
 /// The five words that proxies parse; nothing may follow them.
-fn switch_payload(name: &GroupName, from: &Place, to: &Place) -> String {
+fn switch_payload(name: &GroupName, from: &Endpoint, to: &Endpoint) -> String {
     format!("{name} {} {}", Words(from), Words(to))
 }
 
 /// Host and port.
-struct Words<'a>(&'a Place);
+struct Words<'a>(&'a Endpoint);
 
 impl fmt::Display for Words<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -9,7 +9,7 @@
 use std::fmt::{Display, Write};
 use std::net::IpAddr;
 
-use cfgserver_model::{Age, Group, Naming, Place, Sighting};
+use cfgserver_model::{Age, Endpoint, Group, Naming, Sighting};
 
 /// An INFO reply in the making: sections of `key:value` lines, an empty line between sections.
 #[derive(Debug, Default)]
@@ -143,7 +143,7 @@ fn group_line(group: &Group, sighting: Option<&Sighting>, nodes: usize, naming: 
 /// Whether the proxies that read INFO by position understand such a group: a name of two parts around its first
 /// dash, without the characters that they cut at, and an IPv4 address. A host name they would resolve in their event
 /// loop, and write into their own file cut off.
-pub fn is_safe_for_old_proxies(name: &str, primary: &Place) -> bool {
+pub fn is_safe_for_old_proxies(name: &str, primary: &Endpoint) -> bool {
     let (IpAddr::V4(_), None) = (primary.address.ip, &primary.host) else {
         return false;
     };

@@ -5,8 +5,8 @@ use cfgserver_model::resp::{Record, Reply, Value};
 use cfgserver_model::settings::{self, InMaster, Row, Shown};
 use cfgserver_model::text::lost;
 use cfgserver_model::{
-    Address, Age, Facts, Fault, Group, Instant, Member, Naming, Node, NodeId, NodeRole, Place, Revision, Role, RunId,
-    Sighting, Stage, Times, Verdict,
+    Address, Age, Endpoint, Fault, Group, InstanceInfo, Instant, Member, Naming, Node, NodeId, NodeRole, Revision,
+    Role, RunId, Sighting, Stage, Times, Verdict,
 };
 
 use crate::sentinel::{node_flags, primary_flags, replica_flags};
@@ -233,7 +233,7 @@ impl ReplicaEntry<'_> {
     }
 
     /// Some clients ignore a replica of another replica. Behind a bridge or a keeper it is as good as one of the primary.
-    fn primary_fields(&self, fields: &mut Fields, facts: Option<&Facts>) {
+    fn primary_fields(&self, fields: &mut Fields, facts: Option<&InstanceInfo>) {
         let group = self.group;
         if facts.is_some_and(|facts| group.followed_bridge(facts).is_some() || group.follows_keeper(facts)) {
             let place = group.primary_place(self.naming);
@@ -353,7 +353,7 @@ impl Fields {
         self.0.put(name, value);
     }
 
-    fn place(&mut self, place: &Place) {
+    fn place(&mut self, place: &Endpoint) {
         match &place.host {
             Some(host) => self.put("ip", host.as_str()),
             None => self.put("ip", place.address.ip),

@@ -2,8 +2,8 @@
 
 use cfgserver_failover::detection::{INFO_BYTES_MAX, InfoError, REPLICA_LINES_MAX, parse_info};
 use cfgserver_model::{
-    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
-    Role, RunId, ServerRelease,
+    Address, Aof, Copied, HostName, InstanceInfo, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine,
+    RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// Any text at all.
@@ -67,7 +67,7 @@ impl Lines {
     }
 }
 
-fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
+fn facts(bytes: &[u8]) -> Result<InstanceInfo, InfoError> {
     if bytes.len() > INFO_BYTES_MAX {
         return Err(InfoError::TooLong);
     }
@@ -123,7 +123,7 @@ fn facts(bytes: &[u8]) -> Result<Facts, InfoError> {
         }
         (Kept::Named(line), _) => named_replicas.push(line),
     });
-    Ok(Facts {
+    Ok(InstanceInfo {
         run_id,
         release: match lines.text("valkey_version") {
             none if none.is_empty() => ServerRelease::redis(lines.text("redis_version")),

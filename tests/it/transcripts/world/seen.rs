@@ -6,8 +6,8 @@ use std::sync::Arc;
 use cfgserver_api::view::Knowledge;
 use cfgserver_model::runtime_settings::RuntimeSettings;
 use cfgserver_model::{
-    Address, Aof, Copied, Event, EventKind, Facts, GroupId, InstanceRef, Instant, LinkState, Loaded, MemorySizes,
-    RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
+    Address, Aof, Copied, Event, EventKind, GroupId, InstanceInfo, InstanceRef, Instant, LinkState, Loaded,
+    MemorySizes, RequestCounts, Role, ServerRelease, Sighting, Sightings, Verdict,
 };
 use cfgserver_state::foreign_sentinels::Foreigners;
 use cfgserver_state::proxies::SeenProxy;
@@ -43,7 +43,7 @@ impl TranscriptNode {
         let group = self.state.group_named(name).unwrap().clone();
         let address: Address = address.parse().unwrap();
         let primary = (address != group.primary).then_some(group.primary);
-        let facts = Facts {
+        let facts = InstanceInfo {
             run_id: run_id(&address.to_string()),
             release: ServerRelease::redis("7.0.15"),
             role: if primary.is_none() {

@@ -8,7 +8,7 @@ use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{
     InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
 };
-use cfgserver_model::{Address, Facts, InstanceLogin, NodeId, OwnCluster, RunId, Term};
+use cfgserver_model::{Address, InstanceInfo, InstanceLogin, NodeId, OwnCluster, RunId, Term};
 use cfgserver_redis::{Answer as Reply, LeaderName, OrderRequests, Reading, request, stale_leader_connections};
 use futures_util::future::{BoxFuture, Either, select};
 
@@ -56,12 +56,12 @@ struct Wire {
     address: Address,
     term: Term,
     open: Open,
-    facts: Facts,
+    facts: InstanceInfo,
     /// Replies may still come: nothing else goes over it.
     failed: Option<LinkError>,
 }
 
-fn facts(info: Option<&Reply>) -> Result<Facts, OrderError> {
+fn facts(info: Option<&Reply>) -> Result<InstanceInfo, OrderError> {
     match info {
         Some(Reply::Bulk(text)) => Ok(parse_info(text)?),
         _ => Err(OrderError::Info(InfoError::NoRole)),
@@ -178,7 +178,7 @@ impl Wire {
         result
     }
 
-    async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<Facts>, OrderError> {
+    async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<InstanceInfo>, OrderError> {
         let (mut form, mut repeated) = (order.form(self.facts.failing_over), false);
         loop {
             if !may_write(&self.facts) {
@@ -206,7 +206,7 @@ impl Wire {
     }
 
     /// The connection ended under an order: INFO over a new one must tell.
-    async fn look_again(&mut self, order: &Order) -> Result<Option<Facts>, OrderError> {
+    async fn look_again(&mut self, order: &Order) -> Result<Option<InstanceInfo>, OrderError> {
         let wires = self.wires.clone();
         wires.wishes.push(Wish::Mark("order: connection closed under it"));
         let expected = self.facts.run_id.clone();
@@ -220,7 +220,7 @@ impl Wire {
 }
 
 impl InstanceConnection for Wire {
-    fn facts(&self) -> &Facts {
+    fn facts(&self) -> &InstanceInfo {
         &self.facts
     }
 
@@ -240,7 +240,7 @@ impl InstanceConnection for Wire {
 }
 
 impl OrderConnection for Wire {
-    fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<Facts, OrderError>> {
+    fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {
         Box::pin(async move {
             let replies = self.call(vec![request(["INFO"])], limit).await?;
             self.facts = facts(replies.last())?;
@@ -254,7 +254,7 @@ impl OrderConnection for Wire {
         expected: &'a RunId,
         may_write: MayWrite<'a>,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<Option<Facts>, OrderError>> {
+    ) -> BoxFuture<'a, Result<Option<InstanceInfo>, OrderError>> {
         Box::pin(async move {
             if self.facts.run_id != *expected {
                 let found = self.facts.run_id.clone();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_failover::planner::{self, Scene};
+use cfgserver_failover::planner::{self, PlannerInput};
 use cfgserver_leader::leadership::{LeaderAction, PlanContext};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_model::{Group, GroupId, Instant};
@@ -20,7 +20,7 @@ impl Node {
         let successor = leader.engine.successor();
         if let Some(group) = leader.engine.ready(id, &state, now) {
             let (none, votes) = (BTreeMap::new(), self.votes.of(leader.term));
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &group,
                 sightings: self.seen.0.get(&id).unwrap_or(&none),
                 tally: &votes.tally(&group.vote_key(), state.electorate(), now),
@@ -144,7 +144,7 @@ impl Node {
     }
 }
 
-fn check(scene: &Scene<'_>, planned: &PlanContext<'_>, twice: bool) {
+fn check(scene: &PlannerInput<'_>, planned: &PlanContext<'_>, twice: bool) {
     assert_eq!(planned.plan.defect, None, "it must never be planned");
     if !twice {
         return;

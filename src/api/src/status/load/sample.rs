@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cfgserver_model::{Address, Age, Facts, Instant};
+use cfgserver_model::{Address, Age, InstanceInfo, Instant};
 use cfgserver_state::State;
 
 use super::curve::{Curve, minute};
@@ -25,7 +25,7 @@ pub(super) struct Counter {
 }
 
 impl Counter {
-    fn after(last: Option<Self>, facts: &Facts, at: Instant) -> Self {
+    fn after(last: Option<Self>, facts: &InstanceInfo, at: Instant) -> Self {
         let total = facts.requests.total;
         let per_second = match last {
             Some(last) if at.since(last.at) < RATE_MS_MIN => return last,
@@ -48,7 +48,7 @@ struct Sample {
 
 impl Sample {
     /// An instance that does not answer keeps its memory: its data is not gone for that.
-    fn take(&mut self, address: Address, info: Option<(&Facts, Instant)>, is_down: bool) -> Load {
+    fn take(&mut self, address: Address, info: Option<(&InstanceInfo, Instant)>, is_down: bool) -> Load {
         let (of_host, host) = self.hosts.entry(address.ip).or_default();
         let Some((facts, at)) = info else {
             return Load::default();

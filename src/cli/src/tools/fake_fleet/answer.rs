@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use bytes::{Bytes, BytesMut};
 use cfgserver_model::resp::{Protocol, Reply, Request, encode, glob_matches};
-use cfgserver_model::{Address, Facts, Instant};
+use cfgserver_model::{Address, InstanceInfo, Instant};
 
 use crate::tools::fake_fleet::listener::{Client, FleetServer};
 use crate::tools::fake_fleet::{cluster, info, stream};
@@ -208,7 +208,7 @@ pub(super) fn follow(server: &mut FleetServer, index: usize, arguments: &[Bytes]
     };
     let primary = if (word(host), word(port)) == ("NO".to_owned(), "ONE".to_owned()) {
         None
-    } else if (host.as_ref(), port.as_ref()) == (Facts::NO_PRIMARY.as_bytes(), b"0") {
+    } else if (host.as_ref(), port.as_ref()) == (InstanceInfo::NO_PRIMARY.as_bytes(), b"0") {
         let ip = Ipv4Addr::UNSPECIFIED.into();
         Some(Address { ip, port: 0 })
     } else {

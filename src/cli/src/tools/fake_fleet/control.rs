@@ -9,7 +9,7 @@ use cfgserver_model::resp::{Decoder, Limits, Protocol, Reply, Request, encode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::tools::fake_fleet::answer::{number, word};
-use crate::tools::fake_fleet::listener::{Counters, FleetServer, Shared, answer_all};
+use crate::tools::fake_fleet::listener::{Counters, FleetServer, ListenerState, answer_all};
 use crate::tools::fake_fleet::state::{Action, Selection};
 
 const HELP: &[&str] = &[
@@ -31,7 +31,7 @@ const HELP: &[&str] = &[
 ];
 
 /// Serves the control port until the future is dropped.
-pub(super) async fn listen(shared: Shared, listener: Listener) {
+pub(super) async fn listen(shared: ListenerState, listener: Listener) {
     loop {
         if let Ok((stream, _)) = listener.accept().await {
             shared
@@ -41,7 +41,7 @@ pub(super) async fn listen(shared: Shared, listener: Listener) {
     }
 }
 
-async fn serve(shared: Shared, mut stream: Stream) {
+async fn serve(shared: ListenerState, mut stream: Stream) {
     if stream.prepare().is_err() {
         return;
     }

@@ -28,14 +28,14 @@ use crate::tools::fake_fleet::{control, stream};
 const READ_BYTES: usize = 512;
 
 #[derive(Clone)]
-pub(super) struct Shared {
+pub(super) struct ListenerState {
     server: Arc<Mutex<FleetServer>>,
     tls: Tls,
     pub(super) clock: Clock,
     pub(super) tasks: Tasks,
 }
 
-impl Shared {
+impl ListenerState {
     /// Locks the fleet. The lock must not be held while waiting.
     pub(super) fn lock(&self) -> MutexGuard<'_, FleetServer> {
         lock(&self.server)
@@ -43,7 +43,7 @@ impl Shared {
 }
 
 /// Accepts connections to one instance until the future is dropped. Closes the listener while the instance is killed.
-pub(super) async fn instance(shared: Shared, index: usize, address: SocketAddr, listener: Listener) {
+pub(super) async fn instance(shared: ListenerState, index: usize, address: SocketAddr, listener: Listener) {
     let mut process = shared.lock().processes[index].subscribe();
     let mut listener = Some(listener);
     loop {
@@ -85,7 +85,7 @@ async fn accept(listener: Option<&Listener>) -> std::io::Result<(Stream, SocketA
     }
 }
 
-async fn connection(shared: Shared, index: usize, stream: Stream, peer: SocketAddr) {
+async fn connection(shared: ListenerState, index: usize, stream: Stream, peer: SocketAddr) {
     let (id, outbox, process) = {
         let mut server = shared.lock();
         let (id, outbox) = server.add_client(index, peer.to_string(), shared.clock.now());
@@ -97,7 +97,7 @@ async fn connection(shared: Shared, index: usize, stream: Stream, peer: SocketAd
 
 /// Replies to requests until one side closes the connection or the process is killed.
 async fn serve(
-    shared: &Shared,
+    shared: &ListenerState,
     mut session: Session,
     mut stream: Stream,
     mut outbox: mpsc::Receiver<Bytes>,
@@ -259,7 +259,7 @@ pub fn start(config: &Config, clock: Clock) -> anyhow::Result<Tasks> {
     let fleet = FleetState::new(config.layout.clone(), new_id, clock.now());
     let addresses: Vec<SocketAddr> = fleet.instances.iter().map(|one| one.address.into()).collect();
     let tasks = Tasks::default();
-    let shared = Shared {
+    let shared = ListenerState {
         server: Arc::new(Mutex::new(FleetServer::new(fleet))),
         tls: config.tls.clone(),
         clock,

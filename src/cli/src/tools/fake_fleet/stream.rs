@@ -10,7 +10,7 @@ use cfgserver_model::resp::Reply;
 use cfgserver_model::{Address, GroupConfig, Instant};
 use cfgserver_redis::{Link, StreamLink, Target, request};
 
-use crate::tools::fake_fleet::listener::{FleetServer, Shared};
+use crate::tools::fake_fleet::listener::{FleetServer, ListenerState};
 use crate::tools::fake_fleet::state::ProcessState;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
@@ -50,7 +50,7 @@ pub(super) fn synchronise(server: &mut FleetServer, index: usize, client: u64, a
 }
 
 /// Sends PINGs to those who follow an instance, and has instances follow those outside the fleet, until this is dropped.
-pub(super) async fn run(shared: Shared) {
+pub(super) async fn run(shared: ListenerState) {
     for round in 0_usize.. {
         tokio::time::sleep(PINGS_EVERY).await;
         let now = shared.clock.now();
@@ -103,7 +103,7 @@ impl FleetServer {
 }
 
 /// Has an instance follow one outside the fleet for as long as it is told to.
-async fn follow(shared: Shared, index: usize, primary: Address) {
+async fn follow(shared: ListenerState, index: usize, primary: Address) {
     while follows(&shared, index, primary) {
         // Whatever ends the link, a replica tries again.
         _ = receive(&shared, index, primary).await;
@@ -113,18 +113,18 @@ async fn follow(shared: Shared, index: usize, primary: Address) {
     shared.lock().followers.remove(&(index, primary));
 }
 
-fn follows(shared: &Shared, index: usize, primary: Address) -> bool {
+fn follows(shared: &ListenerState, index: usize, primary: Address) -> bool {
     shared.lock().fleet.outside(index) == Some(primary)
 }
 
-fn set_link(shared: &Shared, index: usize, primary: Address, unlinked_since: Option<Instant>) {
+fn set_link(shared: &ListenerState, index: usize, primary: Address, unlinked_since: Option<Instant>) {
     let instance = &mut shared.lock().fleet.instances[index];
     if instance.primary == Some(primary) {
         instance.unlinked_since = unlinked_since;
     }
 }
 
-async fn receive(shared: &Shared, index: usize, primary: Address) -> anyhow::Result<()> {
+async fn receive(shared: &ListenerState, index: usize, primary: Address) -> anyhow::Result<()> {
     let (own, data) = {
         let instance = &shared.lock().fleet.instances[index];
         (instance.address, instance.data.clone())

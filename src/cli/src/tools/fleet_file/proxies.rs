@@ -109,7 +109,7 @@ impl<'a> Importer<'a> {
     }
 
     /// Finds the groups that exist by the addresses of all files: one of them may have an old address.
-    fn match_servers(&mut self, files: &[ProxyFile], names: &BTreeMap<same_name::Place, PoolName>) {
+    fn match_servers(&mut self, files: &[ProxyFile], names: &BTreeMap<same_name::PoolPosition, PoolName>) {
         for ((file, pool), name) in names {
             for server in &files[*file].pools[*pool].servers {
                 let addresses = self.known.addresses(server).unwrap_or_default();

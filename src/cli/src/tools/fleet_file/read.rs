@@ -355,7 +355,13 @@ impl Reader {
         }
     }
 
-    fn instances(&mut self, source: &Source<'_>, at: usize, group: &GroupName, instances: Vec<cfgserver_model::Place>) {
+    fn instances(
+        &mut self,
+        source: &Source<'_>,
+        at: usize,
+        group: &GroupName,
+        instances: Vec<cfgserver_model::Endpoint>,
+    ) {
         for instance in &instances {
             let own = (group.clone(), source.name.to_owned(), source.line(at));
             if let Some((other, file, line)) = self.owners.insert(instance.address, own) {

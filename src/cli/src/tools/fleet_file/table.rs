@@ -6,7 +6,7 @@ use std::path::Path;
 use cfgserver_io::secret::Secret;
 use cfgserver_leader::fleet::may_be_in_file;
 use cfgserver_model::settings::{self, Kind, Row, TABLE};
-use cfgserver_model::{Address, Place, Setting};
+use cfgserver_model::{Address, Endpoint, Setting};
 use toml::de::{DeTable, DeValue};
 
 /// A key of a table, with the place of both.
@@ -88,12 +88,12 @@ pub(super) fn texts(value: &DeValue<'_>) -> Result<Vec<String>, String> {
 }
 
 /// Instances of a group: `IP:PORT` or `NAME:PORT`.
-pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Place>, String> {
+pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Endpoint>, String> {
     let place = |text: String| {
         text.parse()
             .map_err(|_| format!("'{text}' is not IP:PORT or NAME:PORT"))
     };
-    let places: Vec<Place> = texts(value)?.into_iter().map(place).collect::<Result<_, String>>()?;
+    let places: Vec<Endpoint> = texts(value)?.into_iter().map(place).collect::<Result<_, String>>()?;
     match places.is_empty() {
         true => Err("expected at least one instance, as \"IP:PORT\"".to_owned()),
         false => Ok(places),
@@ -102,7 +102,7 @@ pub(super) fn places(value: &DeValue<'_>) -> Result<Vec<Place>, String> {
 
 /// Nodes of a Redis Cluster: `IP:PORT`.
 pub(super) fn addresses(value: &DeValue<'_>) -> Result<Vec<Address>, String> {
-    let address = |place: Place| match place.host {
+    let address = |place: Endpoint| match place.host {
         Some(_) => Err(format!("'{place}' has a host name: write the IP address")),
         None => Ok(place.address),
     };

@@ -39,7 +39,7 @@ fn up(rules: DetectorRules) -> FailureDetector {
     detector
 }
 
-fn facts(run_id: &str, role: &str) -> Facts {
+fn facts(run_id: &str, role: &str) -> InstanceInfo {
     parse_info(format!("run_id:{run_id}\r\nrole:{role}\r\n").as_bytes()).unwrap()
 }
 

@@ -6,7 +6,7 @@ use super::*;
 
 const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
-fn info(lines: &str) -> Facts {
+fn info(lines: &str) -> InstanceInfo {
     parse_info(format!("# Server\r\nrun_id:{ID}\r\n{}", lines.replace('\n', "\r\n")).as_bytes()).unwrap()
 }
 

@@ -5,7 +5,7 @@ use cfgserver_model::{Group, ServerRelease, Sighting, Switch, Timestamp};
 
 use super::*;
 use crate::planner::testing::scene;
-use crate::planner::{Elsewhere, Memory};
+use crate::planner::{FleetLookup, PlannerState};
 
 const NOW: Instant = Instant(100_000);
 const PRIMARY: Address = ADDRESSES[0];
@@ -15,7 +15,7 @@ const OTHER: Address = ADDRESSES[2];
 /// The primary is in bj, and the others are in nj.
 struct Regions;
 
-impl Elsewhere for Regions {
+impl FleetLookup for Regions {
     fn region(&self, address: Address) -> &str {
         if address == PRIMARY { "bj" } else { "nj" }
     }
@@ -24,7 +24,7 @@ impl Elsewhere for Regions {
 struct Fleet {
     group: Group,
     seen: BTreeMap<Address, Sighting>,
-    memory: Memory,
+    memory: PlannerState,
 }
 
 impl Fleet {
@@ -40,17 +40,17 @@ impl Fleet {
         Self {
             group,
             seen: seen.into_iter().map(|(at, facts)| (at, seen_up(facts, NOW))).collect(),
-            memory: Memory::new(Instant(0)),
+            memory: PlannerState::new(Instant(0)),
         }
     }
 
-    fn change(&mut self, address: Address, change: impl FnOnce(&mut Facts)) {
+    fn change(&mut self, address: Address, change: impl FnOnce(&mut InstanceInfo)) {
         let seen = self.seen.get_mut(&address).unwrap();
         change(Arc::make_mut(seen.facts.as_mut().unwrap()));
     }
 
     fn actions(&self) -> Vec<Action> {
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &self.group,
             sightings: &self.seen,
             elsewhere: &Regions,
@@ -162,7 +162,7 @@ fn only_a_replica_that_could_not_reach_its_bridge_stays_with_the_primary() {
     for (followed, next) in [(None, Some(Order::Hold)), (Some(BRIDGE), None)] {
         let mut fleet = Fleet::new(&[BRIDGE]);
         fleet.change(OTHER, |facts| facts.primary = followed);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &fleet.group,
             sightings: &fleet.seen,
             elsewhere: &Regions,

@@ -4,7 +4,7 @@
 use std::fmt;
 
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Facts, MemorySizes};
+use cfgserver_model::{InstanceInfo, MemorySizes};
 
 use crate::planner::data::estimate::ORDINARY_PART;
 
@@ -77,7 +77,7 @@ fn is_full(memory: MemorySizes) -> bool {
 }
 
 /// Whether a replica would drop keys as the primary that the present one keeps.
-pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Option<TooLittleMemory> {
+pub(super) fn too_little_memory(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<TooLittleMemory> {
     let memory = replica.memory;
     let evicts = memory.evicts && memory.limit > 0 && replica.keys > 0;
     let over = memory
@@ -99,14 +99,14 @@ pub(super) fn too_little_memory(replica: &Facts, primary: Option<&Facts>) -> Opt
 }
 
 /// What hinders a replica more than the present primary, if that is known.
-pub fn hindrance(replica: &Facts, primary: Option<&Facts>) -> Option<Hindrance> {
+pub fn hindrance(replica: &InstanceInfo, primary: Option<&InstanceInfo>) -> Option<Hindrance> {
     let (used, limit) = (replica.memory.used, replica.memory.limit);
     // A cache is always full. Where the primary is as small, a switch changes nothing.
     let has_less = primary.is_none_or(|primary| primary.memory.limit == 0 || primary.memory.limit > limit);
     if is_full(replica.memory) && has_less {
         return Some(Hindrance::Memory { used, limit });
     }
-    let is_worse = |failed: fn(&Facts) -> bool| failed(replica) && !primary.is_some_and(failed);
+    let is_worse = |failed: fn(&InstanceInfo) -> bool| failed(replica) && !primary.is_some_and(failed);
     if is_worse(|facts| facts.log_failed) {
         return Some(Hindrance::Log);
     }
@@ -122,7 +122,7 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{Memory, Purpose, Scene, select};
+    use crate::planner::{PlannerInput, PlannerState, Purpose, select};
 
     const NOW: Instant = Instant(100_000);
 
@@ -159,12 +159,12 @@ mod tests {
     fn of_equally_good_replicas_one_that_would_refuse_writes_is_the_last() {
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
-        let faults: [fn(&mut Facts); 3] = [
+        let faults: [fn(&mut InstanceInfo); 3] = [
             |facts| (facts.memory.limit, facts.memory.used) = (100, 101),
             |facts| facts.snapshot_failed = true,
             |facts| facts.needs_replicas = true,
         ];
-        let last = |fault: fn(&mut Facts), at: Address, written: u64, purpose| {
+        let last = |fault: fn(&mut InstanceInfo), at: Address, written: u64, purpose| {
             let seen = |run_id: &str, address: Address| {
                 let mut facts = facts(run_id, Role::Replica);
                 if address == at {
@@ -174,9 +174,9 @@ mod tests {
                 (address, seen_up(facts, NOW))
             };
             let sightings = BTreeMap::from([seen("b", ADDRESSES[1]), seen("c", ADDRESSES[2])]);
-            let mut scene: Scene<'_> = scene();
+            let mut scene: PlannerInput<'_> = scene();
             (scene.group, scene.sightings) = (&group, &sightings);
-            select(&scene, &Memory::new(NOW), purpose, NOW).fit[1]
+            select(&scene, &PlannerState::new(NOW), purpose, NOW).fit[1]
         };
         for at in [ADDRESSES[1], ADDRESSES[2]] {
             for fault in faults {

@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{Elsewhere, Memory, Purpose, Scene, select};
+    use crate::planner::{FleetLookup, PlannerInput, PlannerState, Purpose, select};
 
     const NOW: Instant = Instant(100_000);
 
@@ -87,7 +87,7 @@ mod tests {
         home: Option<&'static str>,
     }
 
-    impl Elsewhere for Regions {
+    impl FleetLookup for Regions {
         fn region(&self, address: Address) -> &str {
             if address == ADDRESSES[2] { "nj" } else { "bj" }
         }
@@ -134,13 +134,13 @@ mod tests {
             (ADDRESSES[*at], seen_up(facts, NOW))
         });
         let sightings = seen.collect::<BTreeMap<_, _>>();
-        let scene = Scene {
+        let scene = PlannerInput {
             group,
             sightings: &sightings,
             elsewhere: &regions,
             ..scene()
         };
-        let (address, _) = select(&scene, &Memory::new(NOW), purpose, NOW).chosen?;
+        let (address, _) = select(&scene, &PlannerState::new(NOW), purpose, NOW).chosen?;
         ADDRESSES.iter().position(|known| *known == address)
     }
 

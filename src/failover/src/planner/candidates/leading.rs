@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Facts, KeyCount};
+use cfgserver_model::{Address, InstanceInfo, KeyCount};
 
 use crate::planner::candidates::hindrance::{hindrance, too_little_memory};
 use crate::planner::candidates::release::left_behind;
@@ -19,7 +19,12 @@ use crate::planner::data::missing_keys::{MissingKeys, missing};
 use crate::planner::plan_builder::PlanBuilder;
 
 /// Everything that speaks against this replica as the primary.
-pub(super) fn check(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, facts: &Facts) -> Result<(), Unfit> {
+pub(super) fn check(
+    builder: &PlanBuilder<'_>,
+    purpose: Purpose,
+    address: Address,
+    facts: &InstanceInfo,
+) -> Result<(), Unfit> {
     if !purpose.has_primary() {
         let is_back = matches!(purpose, Purpose::Returned { .. });
         let fault = is_back.then(|| keeps_fewer_keys(builder, address, facts)).flatten();
@@ -47,7 +52,7 @@ pub(super) fn check(builder: &PlanBuilder<'_>, purpose: Purpose, address: Addres
 }
 
 /// What a replica has dropped, or would drop as the primary, if that leaves fewer keys than the present primary has.
-fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<Unfit> {
+fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Unfit> {
     let (primary, _) = builder.facts(builder.group.primary)?;
     let would_keep = || {
         let fault = too_little_memory(facts, Some(&primary))?;
@@ -61,7 +66,7 @@ fn keeps_fewer_keys(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) 
 }
 
 /// What speaks against a replica that has everything which its primary has written. Both have just been asked.
-pub fn fault_beside(replica: &Facts, primary: &Facts) -> Option<Unfit> {
+pub fn fault_beside(replica: &InstanceInfo, primary: &InstanceInfo) -> Option<Unfit> {
     let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
     let counts = counts.filter(|(has, wanted)| has.offset >= wanted.offset);
     let missing = counts.and_then(|(has, wanted)| MissingKeys::between(has, wanted));
@@ -73,7 +78,12 @@ pub fn fault_beside(replica: &Facts, primary: &Facts) -> Option<Unfit> {
 
 /// A copy in another region that follows the present primary, and could not follow this replica. The present primary may be about to
 /// be upgraded, as may be what stands on a drained host.
-fn copies_left_behind(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address, facts: &Facts) -> Option<Unfit> {
+fn copies_left_behind(
+    builder: &PlanBuilder<'_>,
+    purpose: Purpose,
+    address: Address,
+    facts: &InstanceInfo,
+) -> Option<Unfit> {
     let (group, elsewhere) = (builder.group, builder.scene.elsewhere);
     let stays = |other: Address| {
         let is_elsewhere = elsewhere.are_apart(other, address) && !elsewhere.is_drained(other);
@@ -101,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::planner::testing::scene;
-    use crate::planner::{Elsewhere, Memory, Scene, replica_fault};
+    use crate::planner::{FleetLookup, PlannerInput, PlannerState, replica_fault};
 
     const NOW: Instant = Instant(100_000);
     const REPLICA: Address = ADDRESSES[1];
@@ -111,7 +121,7 @@ mod tests {
         part_together: bool,
     }
 
-    impl Elsewhere for Regions {
+    impl FleetLookup for Regions {
         fn region(&self, address: Address) -> &str {
             if address == ADDRESSES[2] { "nj" } else { "bj" }
         }
@@ -121,7 +131,7 @@ mod tests {
         }
     }
 
-    fn seen(facts: Facts) -> Sighting {
+    fn seen(facts: InstanceInfo) -> Sighting {
         let mut history = StreamHistory::default();
         history.note(&facts, NOW);
         Sighting {
@@ -131,13 +141,16 @@ mod tests {
     }
 
     /// What speaks against a replica at home, for each purpose; there is another one in nj.
-    fn against(purpose: Purpose, change: impl Fn(&mut Facts, &mut Facts)) -> Option<Unfit> {
+    fn against(purpose: Purpose, change: impl Fn(&mut InstanceInfo, &mut InstanceInfo)) -> Option<Unfit> {
         look(change, |scene, memory| {
             replica_fault(scene, memory, purpose, REPLICA, NOW)
         })
     }
 
-    fn look<T>(change: impl Fn(&mut Facts, &mut Facts), see: impl FnOnce(&Scene<'_>, &Memory) -> T) -> T {
+    fn look<T>(
+        change: impl Fn(&mut InstanceInfo, &mut InstanceInfo),
+        see: impl FnOnce(&PlannerInput<'_>, &PlannerState) -> T,
+    ) -> T {
         let mut group = group();
         group.members = ADDRESSES.into_iter().zip(["a", "b", "c"].map(member)).collect();
         let (mut primary, mut replica) = (facts("a", Role::Primary), facts("b", Role::Replica));
@@ -147,13 +160,13 @@ mod tests {
         change(&mut primary, &mut replica);
         let all = [(ADDRESSES[0], primary), (REPLICA, replica), (ADDRESSES[2], far)];
         let sightings: BTreeMap<_, _> = all.into_iter().map(|(address, facts)| (address, seen(facts))).collect();
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             elsewhere: &Regions { part_together: false },
             ..scene()
         };
-        see(&scene, &Memory::new(NOW))
+        see(&scene, &PlannerState::new(NOW))
     }
 
     const EACH: [Purpose; 6] = [
@@ -167,7 +180,8 @@ mod tests {
 
     #[test]
     fn each_failover_minds_what_it_would_lose() {
-        let minded = |change: fn(&mut Facts, &mut Facts)| EACH.map(|purpose| against(purpose, change).is_some());
+        let minded =
+            |change: fn(&mut InstanceInfo, &mut InstanceInfo)| EACH.map(|purpose| against(purpose, change).is_some());
         assert_eq!(minded(|_, _| {}), [false; 6]);
         assert_eq!(
             minded(|_, replica| replica.keys = 8_000),
@@ -181,17 +195,17 @@ mod tests {
             minded(|_, replica| replica.keys = 0),
             [true, true, true, true, true, false]
         );
-        let evicts = |_: &mut Facts, replica: &mut Facts| {
+        let evicts = |_: &mut InstanceInfo, replica: &mut InstanceInfo| {
             (replica.memory.used, replica.memory.limit, replica.memory.evicts) = (14 << 20, 6 << 20, true);
         };
         assert_eq!(minded(evicts), [false, false, true, true, true, false]);
-        let refuses = |_: &mut Facts, replica: &mut Facts| {
+        let refuses = |_: &mut InstanceInfo, replica: &mut InstanceInfo| {
             (replica.memory.used, replica.memory.limit) = (14 << 20, 6 << 20);
         };
         assert_eq!(minded(refuses), [false, false, false, true, true, false]);
-        let newer = |_: &mut Facts, replica: &mut Facts| replica.release = ServerRelease::redis("8.2.3");
+        let newer = |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.release = ServerRelease::redis("8.2.3");
         assert_eq!(minded(newer), [false, false, false, true, true, false]);
-        let all_are_newer = |primary: &mut Facts, replica: &mut Facts| {
+        let all_are_newer = |primary: &mut InstanceInfo, replica: &mut InstanceInfo| {
             (primary.release, replica.release) = (ServerRelease::redis("8.2.3"), ServerRelease::redis("8.2.3"));
         };
         assert_eq!(minded(all_are_newer), [false; 6], "the copy in nj is cut off already");
@@ -199,11 +213,17 @@ mod tests {
 
     #[test]
     fn the_half_that_parts_may_run_a_newer_release_than_the_copies_that_stay() {
-        let newer = |_: &mut Facts, replica: &mut Facts| replica.release = ServerRelease::redis("8.2.3");
+        let newer = |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.release = ServerRelease::redis("8.2.3");
         assert_eq!(against(Purpose::Twin, newer), None);
         let with_the_far_copy = look(newer, |scene, memory| {
             let elsewhere = &Regions { part_together: true };
-            replica_fault(&Scene { elsewhere, ..*scene }, memory, Purpose::Twin, REPLICA, NOW)
+            replica_fault(
+                &PlannerInput { elsewhere, ..*scene },
+                memory,
+                Purpose::Twin,
+                REPLICA,
+                NOW,
+            )
         });
         assert!(matches!(with_the_far_copy, Some(Unfit::LeavesBehind { .. })));
     }
@@ -211,7 +231,7 @@ mod tests {
     /// It lacks the last writes, and the replica most keys.
     #[test]
     fn a_primary_that_is_back_stays_if_the_replica_would_keep_fewer_keys() {
-        let is_worse = |scene: &Scene<'_>, memory: &Memory| {
+        let is_worse = |scene: &PlannerInput<'_>, memory: &PlannerState| {
             let builder = PlanBuilder::new(scene, memory, NOW);
             let replica = builder.facts(REPLICA).unwrap().0;
             check(&builder, Purpose::Returned { since: NOW }, REPLICA, &replica).is_err()
@@ -219,7 +239,7 @@ mod tests {
         let has_fewer = |keys| look(|_, replica| replica.keys = keys, is_worse);
         assert_eq!([10_000, 1_400].map(has_fewer), [false, true]);
         let would_evict = |keys| {
-            let change = |primary: &mut Facts, replica: &mut Facts| {
+            let change = |primary: &mut InstanceInfo, replica: &mut InstanceInfo| {
                 primary.keys = keys;
                 (replica.memory.used, replica.memory.limit, replica.memory.evicts) = (14 << 20, 7 << 20, true);
             };

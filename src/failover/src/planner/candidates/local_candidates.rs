@@ -7,7 +7,7 @@ use cfgserver_model::{Address, Group, Instant};
 
 use crate::planner::candidates::selection::{Purpose, select};
 use crate::planner::plan_builder::PlanBuilder;
-use crate::planner::{Memory, Scene, record_members};
+use crate::planner::{PlannerInput, PlannerState, record_members};
 
 /// Whether the group needs a candidate: then every node reports the replicas that it would promote.
 pub fn lacks_candidate(group: &Group) -> bool {
@@ -16,12 +16,12 @@ pub fn lacks_candidate(group: &Group) -> bool {
 
 /// The replicas that this node would promote. Changes of members that it would record first are counted: a replica that
 /// the leader does not reach may have been restarted since it was recorded.
-pub fn fit_replicas(scene: &Scene<'_>, now: Instant) -> BTreeSet<Address> {
-    let memory = Memory::new(Instant::default());
+pub fn fit_replicas(scene: &PlannerInput<'_>, now: Instant) -> BTreeSet<Address> {
+    let memory = PlannerState::new(Instant::default());
     let mut group = scene.group.clone();
     let changes = record_members::changed_members(&mut PlanBuilder::new(scene, &memory, now));
     group.members.extend(changes);
-    let scene = Scene {
+    let scene = PlannerInput {
         group: &group,
         ..*scene
     };
@@ -36,21 +36,21 @@ mod tests {
     use std::collections::BTreeMap;
 
     use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-    use cfgserver_model::{Facts, Role, RunId};
+    use cfgserver_model::{InstanceInfo, Role, RunId};
 
     use super::*;
     use crate::planner::testing::scene;
 
     const NOW: Instant = Instant(1_000_000);
 
-    fn is_fit(change: impl FnOnce(&mut Facts)) -> bool {
+    fn is_fit(change: impl FnOnce(&mut InstanceInfo)) -> bool {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
         group.members.insert(ADDRESSES[2], member("c"));
         let mut facts = facts("b", Role::Replica);
         change(&mut facts);
         let seen = seen_up(facts, NOW);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[1], seen)]),
             ..scene()

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Facts, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
+use cfgserver_model::{Address, Age, InstanceInfo, Instant, LinkState, Member, Role, RunId, Timestamp, Verdict};
 
 use crate::planner::candidates::hindrance::{hindrance, too_little_memory};
 use crate::planner::candidates::release::needs_upgrade;
@@ -18,7 +18,7 @@ use crate::planner::data::{self, Grade, Replica};
 use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::in_sync;
 use crate::planner::safety::identity::{claimed_elsewhere, evidence, related};
-use crate::planner::{Memory, Scene, same_process};
+use crate::planner::{PlannerInput, PlannerState, same_process};
 
 /// A replica without an acceptable reply for this long is no candidate: five of Sentinel's ping periods.
 const SILENCE_MS_MAX: Age = 5_000;
@@ -174,7 +174,7 @@ struct Rank {
 }
 
 /// Selects the replica to promote.
-pub fn select(scene: &Scene<'_>, memory: &Memory, purpose: Purpose, now: Instant) -> Selection {
+pub fn select(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: Purpose, now: Instant) -> Selection {
     let builder = PlanBuilder::new(scene, memory, now);
     let mut selection = Selection::default();
     let mut fit: Vec<(Rank, Address, RunId)> = Vec::new();
@@ -195,7 +195,7 @@ pub fn select(scene: &Scene<'_>, memory: &Memory, purpose: Purpose, now: Instant
 }
 
 /// Whether a replica can be promoted: [`select`] without the order and the reasons.
-pub fn has_candidate(scene: &Scene<'_>, memory: &Memory, purpose: Purpose, now: Instant) -> bool {
+pub fn has_candidate(scene: &PlannerInput<'_>, memory: &PlannerState, purpose: Purpose, now: Instant) -> bool {
     let builder = PlanBuilder::new(scene, memory, now);
     let mut replicas = scene.group.replicas();
     replicas.any(|(address, member)| fitness_by_place(&builder, purpose, *address, member).is_ok())
@@ -207,7 +207,7 @@ fn fitness_by_place(
     purpose: Purpose,
     address: Address,
     member: &Member,
-) -> Result<(Arc<Facts>, Grade), Unfit> {
+) -> Result<(Arc<InstanceInfo>, Grade), Unfit> {
     let fit = fitness(builder, purpose, address, member);
     let would_be_fit = matches!(fit, Ok(_) | Err(Unfit::Waiting { .. }));
     if would_be_fit && purpose.stays_home() && !may_return(builder, purpose, address) {
@@ -228,8 +228,8 @@ fn may_return(builder: &PlanBuilder<'_>, purpose: Purpose, address: Address) -> 
 
 /// What speaks against a replica that is named, in whatever region it stands.
 pub fn replica_fault(
-    scene: &Scene<'_>,
-    memory: &Memory,
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
     purpose: Purpose,
     address: Address,
     now: Instant,
@@ -239,7 +239,7 @@ pub fn replica_fault(
 }
 
 /// A replica without a copy may need its upgrade for one.
-fn explained(scene: &Scene<'_>, address: Address, unfit: Unfit) -> Unfit {
+fn explained(scene: &PlannerInput<'_>, address: Address, unfit: Unfit) -> Unfit {
     // One that cannot load a copy loses its data, and asks for the next copy at once.
     let is_without_copy = matches!(
         unfit,
@@ -257,8 +257,8 @@ fn explained(scene: &Scene<'_>, address: Address, unfit: Unfit) -> Unfit {
 
 /// Checks one replica: its run id, or why it cannot be promoted.
 pub(crate) fn judge(
-    scene: &Scene<'_>,
-    memory: &Memory,
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
     purpose: Purpose,
     address: Address,
     now: Instant,
@@ -269,7 +269,7 @@ pub(crate) fn judge(
 }
 
 /// The priority of a replica. A master does not report one: then the last reported one holds.
-fn priority(member: &Member, facts: &Facts) -> u32 {
+fn priority(member: &Member, facts: &InstanceInfo) -> u32 {
     facts.priority.or(member.priority).unwrap_or(PRIORITY_DEFAULT)
 }
 
@@ -277,7 +277,7 @@ fn rank(
     builder: &PlanBuilder<'_>,
     purpose: Purpose,
     (address, member): (Address, &Member),
-    facts: &Facts,
+    facts: &InstanceInfo,
     grade: Grade,
 ) -> Rank {
     let scene = builder.scene;
@@ -334,7 +334,7 @@ fn rank(
 
 /// How many instances of the group cannot follow one with this release. During a rolling upgrade the newest release gets
 /// the primary last: older ones that have to copy its data lose their own.
-fn left_behind(builder: &PlanBuilder<'_>, candidate: &Facts) -> usize {
+fn left_behind(builder: &PlanBuilder<'_>, candidate: &InstanceInfo) -> usize {
     let facts = builder
         .group
         .members
@@ -350,7 +350,7 @@ fn fitness(
     purpose: Purpose,
     address: Address,
     member: &Member,
-) -> Result<(Arc<Facts>, Grade), Unfit> {
+) -> Result<(Arc<InstanceInfo>, Grade), Unfit> {
     if purpose == Purpose::Override {
         return reachable_member(builder, address).map(|facts| (facts, Grade::Unproven));
     }
@@ -398,7 +398,7 @@ fn fitness(
 }
 
 /// Checks only that a member can be ordered, and is this group's to order.
-fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<Facts>, Unfit> {
+fn reachable_member(builder: &PlanBuilder<'_>, address: Address) -> Result<Arc<InstanceInfo>, Unfit> {
     let (facts, facts_at) = check_replies(builder, address)?;
     check_age(builder, Purpose::Override, facts_at)?;
     if let Some(why) = claimed_elsewhere(builder.group, builder.scene.elsewhere, address, &facts) {
@@ -425,7 +425,7 @@ fn has_copy(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> boo
 }
 
 /// Checks that the replica is Up and replied to this node recently.
-fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<Facts>, Instant), Unfit> {
+fn check_replies(builder: &PlanBuilder<'_>, address: Address) -> Result<(Arc<InstanceInfo>, Instant), Unfit> {
     let sighting = builder.sighting(address).ok_or(Unfit::Unseen)?;
     match sighting.verdict {
         Verdict::Unknown => return Err(Unfit::Unseen),

@@ -3,7 +3,7 @@
 //! Guesses are for when Redis shows no ancestry: after loading an append-only file, and before Redis 7. They rank candidates, warn,
 //! and protect data from being overwritten.
 
-use cfgserver_model::{Age, Facts, GroupConfig, KeyCount, Loaded};
+use cfgserver_model::{Age, GroupConfig, InstanceInfo, KeyCount, Loaded};
 
 use crate::planner::data::missing_keys::KEY_BYTES;
 
@@ -41,17 +41,17 @@ pub(crate) fn lag_limit_ms(config: &GroupConfig) -> Age {
 }
 
 /// Whether a process may have started without keys, by a version that does not show what it loaded.
-pub(crate) fn may_have_started_empty(facts: &Facts) -> bool {
+pub(crate) fn may_have_started_empty(facts: &InstanceInfo) -> bool {
     facts.loaded == Loaded::AtLeast(0) && facts.uptime_s <= JUST_STARTED_S
 }
 
 /// Whether a process has just started empty, and has no more keys than a health check or a load balancer brings.
-pub(crate) fn has_first_keys(facts: &Facts) -> bool {
+pub(crate) fn has_first_keys(facts: &InstanceInfo) -> bool {
     loaded_keys(facts) == 0 && facts.uptime_s <= JUST_STARTED_S && facts.keys < FEW_KEYS
 }
 
 /// How many keys a process has loaded, as far as its version shows that. Clients have written the others.
-pub(crate) fn loaded_keys(facts: &Facts) -> u64 {
+pub(crate) fn loaded_keys(facts: &InstanceInfo) -> u64 {
     match facts.loaded {
         _ if facts.loaded_nothing() => 0,
         Loaded::Snapshot(keys) | Loaded::AtLeast(keys) => keys,
@@ -75,14 +75,19 @@ pub(super) fn tolerated_gap(primary: KeyCount) -> u64 {
 
 /// Whether a restarted instance has lost keys that another one still has, by more than the group's key count has swung `lately`. Keys that
 /// expire count only if the instance may have started empty: a replica keeps them until its primary deletes them.
-pub(crate) fn has_lost_keys(restarted: &Facts, other: &Facts, lately: &[KeyCount], may_be_new: bool) -> bool {
+pub(crate) fn has_lost_keys(
+    restarted: &InstanceInfo,
+    other: &InstanceInfo,
+    lately: &[KeyCount],
+    may_be_new: bool,
+) -> bool {
     let expected = fewest_lasting(lately).map_or(lasting(other), |fewest| fewest.min(lasting(other)));
     let lacks_lasting = expected > FEW_KEYS && lasting(restarted) * ORDINARY_PART < expected * (ORDINARY_PART - 1);
     lacks_lasting || may_be_new && is_far_fewer(restarted.keys, other.keys)
 }
 
 /// Whether a file without a history may hold the data of a group that had these key counts lately.
-pub(crate) fn resembles(facts: &Facts, lately: &[KeyCount]) -> bool {
+pub(crate) fn resembles(facts: &InstanceInfo, lately: &[KeyCount]) -> bool {
     let is_too_small = fewest_lasting(lately).is_some_and(|fewest| is_far_fewer(facts.keys, fewest));
     !is_too_small && !is_far_more(facts.keys, lately)
 }
@@ -103,7 +108,7 @@ pub(crate) fn is_far_more(keys: u64, lately: &[KeyCount]) -> bool {
 }
 
 /// Whether a process has loaded far more keys than a primary can have had, whose stream grew by `unseen` bytes between two counts.
-pub(crate) fn is_too_large_for_former_primary(facts: &Facts, lately: &[KeyCount], unseen: u64) -> bool {
+pub(crate) fn is_too_large_for_former_primary(facts: &InstanceInfo, lately: &[KeyCount], unseen: u64) -> bool {
     let keys = loaded_keys(facts).saturating_sub(unseen / KEY_BYTES);
     // Producers may have filled its queue since, which an append-only file does not show.
     let may_be_filled = facts.loaded == Loaded::Unknown && may_swing(lately);
@@ -127,7 +132,7 @@ fn fewest_lasting(counts: &[KeyCount]) -> Option<u64> {
 }
 
 /// Keys that do not expire.
-pub(crate) fn lasting(facts: &Facts) -> u64 {
+pub(crate) fn lasting(facts: &InstanceInfo) -> u64 {
     facts.keys.saturating_sub(facts.volatile_keys)
 }
 
@@ -138,8 +143,8 @@ mod tests {
 
     use super::*;
 
-    fn with_keys(keys: u64) -> Facts {
-        Facts {
+    fn with_keys(keys: u64) -> InstanceInfo {
+        InstanceInfo {
             keys,
             ..facts("a", Role::Primary)
         }

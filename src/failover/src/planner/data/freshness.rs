@@ -1,7 +1,7 @@
 //! How old the data of a member is. An instance that was stopped, detached or cut off is as old as its absence, and one that
 //! loaded a snapshot is as old as that.
 
-use cfgserver_model::{Age, Aof, Facts, Group, Instant, OldCopy, Position, Role, Verdict};
+use cfgserver_model::{Age, Aof, Group, InstanceInfo, Instant, OldCopy, Position, Role, Verdict};
 use cfgserver_state::OLD_COPIES_LEVEL;
 
 use crate::planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS};
@@ -99,7 +99,7 @@ fn grade_of_restarted(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> Grade 
 }
 
 /// The ends of the data in the streams that a primary may have had: its own, and the one that it branched off.
-fn positions(facts: &Facts) -> impl Iterator<Item = Position> {
+fn positions(facts: &InstanceInfo) -> impl Iterator<Item = Position> {
     let fork = facts.fork_position().map(|fork| Position {
         offset: fork.offset.min(facts.data_offset()),
         ..fork
@@ -108,7 +108,7 @@ fn positions(facts: &Facts) -> impl Iterator<Item = Position> {
 }
 
 /// Whether the data has what the primary had written a moment before its last reply.
-fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+fn has_recent_offset(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     let Some(primary) = builder.sighting(builder.group.primary) else {
         return false;
     };
@@ -163,15 +163,15 @@ pub(crate) fn is_leftover(builder: &PlanBuilder<'_>, replica: Replica<'_>) -> bo
 
 /// Whether this process has had a complete copy of the present timeline of the group, and still knows its place in it.
 /// Then its data is what the primary had at that offset, also if that was nothing.
-pub(crate) fn is_complete(group: &Group, facts: &Facts) -> bool {
+pub(crate) fn is_complete(group: &Group, facts: &InstanceInfo) -> bool {
     let ours = group.primary_lineage().filter(|_| !facts.sync_in_progress);
     ours.is_some_and(|ours| is_complete_copy(&ours.replid, facts))
 }
 
 /// The same for any timeline, also while the next copy is on its way.
-pub(crate) fn is_complete_copy(replid: &str, facts: &Facts) -> bool {
+pub(crate) fn is_complete_copy(replid: &str, facts: &InstanceInfo) -> bool {
     let was_connected = facts.primary_link_up || facts.primary_link_down_ms.is_some();
-    let has_place = facts.replica_offset != Facts::NO_OFFSET && !facts.loading;
+    let has_place = facts.replica_offset != InstanceInfo::NO_OFFSET && !facts.loading;
     let is_its = facts.lineage.as_ref().is_some_and(|its| *its.replid == *replid);
     facts.role == Role::Replica && was_connected && has_place && is_its
 }
@@ -179,7 +179,7 @@ pub(crate) fn is_complete_copy(replid: &str, facts: &Facts) -> bool {
 /// Whether the replica has a complete copy of the group's history, and was connected until the primary was lost. If it
 /// has received nothing, or has no keys yet, it lacks the last writes, like any other replica: Redis sends the first ones up
 /// to a second after it reports a new replica as online.
-pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+pub(super) fn followed_to_the_end(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     // A primary that is back as a replica may have everything itself.
     let primary = builder.facts(builder.group.primary);
     if primary.is_some_and(|(primary, _)| primary.role == Role::Replica) {

@@ -1,6 +1,6 @@
 //! The record of members that are not in sync ([`OldCopy`]). It outlasts restarts of the member and changes of the leader.
 
-use cfgserver_model::{Address, Facts, Instant, Member, OldCopy, Role, Timestamp};
+use cfgserver_model::{Address, InstanceInfo, Instant, Member, OldCopy, Role, Timestamp};
 use cfgserver_state::OLD_COPIES_LEVEL;
 
 use crate::planner::data::estimate::MOMENT_MS;
@@ -12,7 +12,12 @@ use crate::planner::safety::returned_primary::is_copied_by;
 /// What to record about the age of a replica's data.
 ///
 /// A replica that loses its link together with its primary is not marked: an outage must not wait for one more log entry.
-pub(crate) fn mark(builder: &PlanBuilder<'_>, address: Address, member: &Member, facts: &Facts) -> Option<OldCopy> {
+pub(crate) fn mark(
+    builder: &PlanBuilder<'_>,
+    address: Address,
+    member: &Member,
+    facts: &InstanceInfo,
+) -> Option<OldCopy> {
     let is_new_copy = is_copied_by(builder, facts);
     if in_sync(builder.group, facts)
         || is_new_copy && facts.primary_link_up
@@ -40,14 +45,14 @@ pub(crate) fn mark(builder: &PlanBuilder<'_>, address: Address, member: &Member,
 
 /// What to keep about a master that is not in sync: since when a former primary has not followed, because its clients may still write
 /// to it, or that it has forgotten its role in a restart, because nobody has promoted it then.
-pub(crate) fn mark_of_master(member: &Member, facts: &Facts) -> Option<OldCopy> {
+pub(crate) fn mark_of_master(member: &Member, facts: &InstanceInfo) -> Option<OldCopy> {
     let restarted = member.was_restarted(facts);
     let mark = member.old.or(restarted.then_some(OldCopy::Restarted));
     mark.filter(|_| facts.role == Role::Primary)
 }
 
 /// Since when a replica is not in sync, if the primary lived on for a while after that.
-pub(super) fn absent_since(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<Instant> {
+pub(super) fn absent_since(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<Instant> {
     let primary = builder.group.primary;
     let serves = builder
         .facts(primary)
@@ -58,7 +63,7 @@ pub(super) fn absent_since(builder: &PlanBuilder<'_>, address: Address, facts: &
 }
 
 /// Since when a replica that is not in sync has not been, as far as this node knows.
-fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Instant {
+fn not_in_sync_since(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Instant {
     let read_at = builder.facts(address).map_or(builder.now, |(_, at)| at);
     match facts.primary_link_down_ms.filter(|_| facts.role == Role::Replica) {
         Some(ms) => read_at.minus(ms),

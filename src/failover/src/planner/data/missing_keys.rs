@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use cfgserver_model::text::count;
-use cfgserver_model::{Address, Age, Facts, Group, KeyCount, Sighting};
+use cfgserver_model::{Address, Age, Group, InstanceInfo, KeyCount, Sighting};
 
 use crate::planner::data::estimate::{self, TOGETHER_MS};
 use crate::planner::plan_builder::PlanBuilder;
@@ -51,7 +51,7 @@ impl MissingKeys {
 }
 
 /// Whether a replica has dropped keys, by INFO of both from the same moment.
-pub fn has_dropped_keys(replica: &Facts, primary: &Facts) -> bool {
+pub fn has_dropped_keys(replica: &InstanceInfo, primary: &InstanceInfo) -> bool {
     let counts = KeyCount::of(replica).zip(KeyCount::of(primary));
     counts.is_some_and(|(has, wanted)| MissingKeys::between(has, wanted).is_some())
 }
@@ -61,7 +61,7 @@ pub fn missing_keys(
     group: &Group,
     seen: &BTreeMap<Address, Sighting>,
     address: Address,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Option<MissingKeys> {
     let replid = &facts.lineage.as_ref()?.replid;
     let counts = |address: &Address| {
@@ -80,7 +80,7 @@ pub fn missing_keys(
 }
 
 /// [`missing_keys`] by what the planner sees.
-pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &Facts) -> Option<MissingKeys> {
+pub(crate) fn missing(builder: &PlanBuilder<'_>, address: Address, facts: &InstanceInfo) -> Option<MissingKeys> {
     missing_keys(builder.group, builder.scene.sightings, address, facts)
 }
 

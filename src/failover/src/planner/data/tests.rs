@@ -7,21 +7,21 @@ use super::freshness::is_complete;
 use super::marks::mark;
 use super::*;
 use crate::planner::testing::{OtherGroup, scene};
-use crate::planner::{Memory, Scene};
+use crate::planner::{PlannerInput, PlannerState};
 
 const NOW: Instant = Instant(10_000_000);
 const LOG: Timestamp = Timestamp(1_000_000_000);
 
 /// A primary that died `down_ms` ago, and a replica that lost it then.
 struct Case {
-    replica: Facts,
+    replica: InstanceInfo,
     old: Option<OldCopy>,
     down_ms: Option<Age>,
     /// How long the node stood still before it judged the primary.
     stalled_ms: Age,
 }
 
-fn replica<'a>(member: &'a Member, facts: &'a Facts) -> Replica<'a> {
+fn replica<'a>(member: &'a Member, facts: &'a InstanceInfo) -> Replica<'a> {
     let address = ADDRESSES[1];
     Replica { address, member, facts }
 }
@@ -57,14 +57,14 @@ impl Case {
             watched_since: NOW.minus(60_000),
             ..seen_up(self.replica.clone(), NOW)
         };
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], primary), (ADDRESSES[1], replica_seen)]),
             times: Times::both(LOG),
             elsewhere: &OtherGroup,
             ..scene()
         };
-        let memory = Memory::new(NOW);
+        let memory = PlannerState::new(NOW);
         look(&PlanBuilder::new(&scene, &memory, NOW), &replica)
     }
 
@@ -147,7 +147,7 @@ fn a_replica_without_old_writes_is_old_whatever_its_link_shows() {
             case.look(|builder, member| {
                 let mut sightings = builder.scene.sightings.clone();
                 sightings.get_mut(&ADDRESSES[0]).unwrap().written = known.into();
-                let scene = Scene {
+                let scene = PlannerInput {
                     sightings: &sightings,
                     ..*builder.scene
                 };
@@ -187,7 +187,7 @@ fn a_planned_move_needs_a_connected_replica() {
 
 #[test]
 fn a_copy_is_complete_if_the_process_was_in_sync_and_knows_its_place() {
-    let complete = |change: fn(&mut Facts)| {
+    let complete = |change: fn(&mut InstanceInfo)| {
         let mut facts = facts("b", Role::Replica);
         change(&mut facts);
         is_complete(&group(), &facts)
@@ -197,10 +197,10 @@ fn a_copy_is_complete_if_the_process_was_in_sync_and_knows_its_place() {
         complete(|facts| (facts.replica_offset, facts.keys) = (0, 0)),
         "a copy of a primary that had nothing yet"
     );
-    let lost = |facts: &mut Facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(2_000));
+    let lost = |facts: &mut InstanceInfo| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(2_000));
     assert!(complete(lost), "it has lost its primary");
     assert!(
-        !complete(|facts| facts.replica_offset = Facts::NO_OFFSET),
+        !complete(|facts| facts.replica_offset = InstanceInfo::NO_OFFSET),
         "it could not load a new copy, and has lost the old one"
     );
     assert!(!complete(|facts| facts.sync_in_progress = true));

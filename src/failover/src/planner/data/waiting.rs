@@ -1,7 +1,7 @@
 //! The wait for an instance that may have more data than any candidate. It starts with the outage, and ends after
 //! `accept-loss-after-milliseconds`.
 
-use cfgserver_model::{Address, Facts, Member, Role, Sighting, Timestamp};
+use cfgserver_model::{Address, InstanceInfo, Member, Role, Sighting, Timestamp};
 
 use crate::planner::Unfit;
 use crate::planner::data::{Grade, Replica, freshness};
@@ -59,7 +59,7 @@ fn may_return_with_more(builder: &PlanBuilder<'_>, address: Address, member: &Me
     let is_primary = address == builder.group.primary;
     if builder.takes_orders(address) {
         let facts = builder.facts(address).map(|(facts, _)| facts);
-        let may_have_more = |facts: &Facts| match is_primary {
+        let may_have_more = |facts: &InstanceInfo| match is_primary {
             // Its source may be a successor that the nodes do not know.
             true if facts.role == Role::Replica => {
                 facts.keys > 0 || facts.primary.is_none_or(|source| !builder.group.has_address(source))

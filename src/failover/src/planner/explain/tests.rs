@@ -72,7 +72,7 @@ impl Case {
     }
 
     fn lines(&self) -> Vec<String> {
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &self.group,
             sightings: &self.sightings,
             tally: &self.tally,
@@ -80,7 +80,7 @@ impl Case {
             ..scene()
         };
         let voices = BTreeMap::from([(1, Some(Judgement::Down)), (2, Some(Judgement::Down)), (3, None)]);
-        explain(&scene, &Memory::new(Instant(0)), Some(&voices), NOW)
+        explain(&scene, &PlannerState::new(Instant(0)), Some(&voices), NOW)
     }
 
     fn line(&self, start: &str) -> String {

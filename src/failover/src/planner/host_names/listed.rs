@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Facts, Group, NamedReplica, Role};
+use cfgserver_model::{Address, Group, InstanceInfo, NamedReplica, Role};
 use cfgserver_state::{Command, NAMES_LEVEL};
 
 use super::moves::{Holder, relocation};
@@ -72,7 +72,7 @@ fn yields(builder: &mut PlanBuilder<'_>, holder: &Group, address: Address) -> bo
     is_obsolete && is_our_replica(builder.group, facts)
 }
 
-fn is_our_replica(group: &Group, facts: &Facts) -> bool {
+fn is_our_replica(group: &Group, facts: &InstanceInfo) -> bool {
     let source = group
         .with_names_found(facts)
         .map_or(facts.primary, |named| named.primary);

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Facts, Group, Member, Membership, Role, Verdict};
+use cfgserver_model::{Address, Group, InstanceInfo, Member, Membership, Role, Verdict};
 use cfgserver_state::{Command, NAMES_LEVEL, Relocation, State};
 
 use super::{Lookup, Pace, SILENT_MS, UNSETTLED_MS, answers, fresh_lookup, is_attached, request_lookup};
@@ -109,7 +109,7 @@ fn destination<'a>(
     address: Address,
     member: &Member,
     lookup: &'a Lookup,
-) -> Option<&'a (Address, Facts)> {
+) -> Option<&'a (Address, InstanceInfo)> {
     let there = lookup
         .found
         .as_ref()
@@ -133,12 +133,12 @@ fn is_gone(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool
         return address.is_placeholder();
     };
     let was_tried = seen.verdict != Verdict::Unknown || builder.now.since(seen.watched_since) >= SILENT_MS;
-    let is_other = |facts: &Facts| member.run_id.as_ref() != Some(&facts.run_id);
+    let is_other = |facts: &InstanceInfo| member.run_id.as_ref() != Some(&facts.run_id);
     let is_lost = address.is_placeholder() || was_tried && !answers(builder, address);
     is_lost || seen.verdict.is_down() || seen.facts.as_deref().is_some_and(is_other)
 }
 
-fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, facts: &Facts) -> bool {
+fn is_of_another_group(builder: &PlanBuilder<'_>, member: &Member, facts: &InstanceInfo) -> bool {
     let (id, elsewhere) = (builder.group.id, builder.scene.elsewhere);
     let mut replids = facts.lineage.iter().flat_map(|lineage| lineage.ids());
     let has_their_data = replids.any(|replid| elsewhere.replid(id, replid).is_some());
@@ -163,7 +163,7 @@ fn is_displaced(builder: &PlanBuilder<'_>, address: Address, member: &Member, lo
 }
 
 /// Decides whether the member at `from` can move to `to`, where the process with these facts answers.
-fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &Facts) -> Claim<'a> {
+fn claim<'a>(builder: &mut PlanBuilder<'a>, from: Address, to: Address, facts: &InstanceInfo) -> Claim<'a> {
     let holder = match builder.scene.elsewhere.holder(to) {
         None => return Claim::Free,
         Some(Holder::Group(holder)) => holder,

@@ -6,21 +6,21 @@ use cfgserver_model::{GroupId, Instant, LinkState, Loaded, RunId, Sighting, Verd
 
 use super::*;
 use crate::planner::testing::scene;
-use crate::planner::{Memory, Scene};
+use crate::planner::{PlannerInput, PlannerState};
 
 const NOW: Instant = Instant(1_000_000);
 
 /// Asks with what a node has of a group.
-fn planning<T>(group: &Group, seen: &[(Address, &Facts)], ask: impl FnOnce(&PlanBuilder<'_>) -> T) -> T {
+fn planning<T>(group: &Group, seen: &[(Address, &InstanceInfo)], ask: impl FnOnce(&PlanBuilder<'_>) -> T) -> T {
     let sightings = seen
         .iter()
-        .map(|(address, facts)| (*address, seen_up(Facts::clone(facts), NOW)));
-    let scene = Scene {
+        .map(|(address, facts)| (*address, seen_up(InstanceInfo::clone(facts), NOW)));
+    let scene = PlannerInput {
         group,
         sightings: &sightings.collect(),
         ..scene()
     };
-    let mut memory = Memory::new(NOW);
+    let mut memory = PlannerState::new(NOW);
     memory.observe(&scene, NOW);
     ask(&PlanBuilder::new(&scene, &memory, NOW))
 }
@@ -28,7 +28,7 @@ fn planning<T>(group: &Group, seen: &[(Address, &Facts)], ask: impl FnOnce(&Plan
 /// Redis 7.0 reports this after a start with `appendonly yes` while its primary is away.
 #[test]
 fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
-    let kept = |change: fn(&mut Facts)| {
+    let kept = |change: fn(&mut InstanceInfo)| {
         let mut restarted = facts("b, restarted", Role::Replica);
         restarted.lineage.as_mut().unwrap().replid = "fresh".into();
         (restarted.replica_offset, restarted.primary_link_up) = (1, false);
@@ -51,7 +51,7 @@ fn a_replica_that_loaded_its_append_only_file_has_kept_its_data() {
         !kept(|facts| facts.sync_in_progress = true),
         "it is copying an instance"
     );
-    let first_copy = |facts: &mut Facts| (facts.sync_in_progress, facts.primary_link_down_ms) = (true, None);
+    let first_copy = |facts: &mut InstanceInfo| (facts.sync_in_progress, facts.primary_link_down_ms) = (true, None);
     assert!(kept(first_copy), "it has not received that yet");
     assert!(
         !kept(|facts| facts.primary = "192.168.0.9:6379".parse().ok()),
@@ -80,7 +80,7 @@ fn a_restarted_replica_with_the_id_of_others_has_not_kept_its_data() {
     restarted.lineage.as_mut().unwrap().replid = "emptied".into();
     (restarted.replica_offset, restarted.primary_link_up) = (0, false);
     let mut primary = facts("a, restarted", Role::Primary);
-    let kept = |group: &Group, seen: &Facts| {
+    let kept = |group: &Group, seen: &InstanceInfo| {
         planning(group, &[(ADDRESSES[0], seen)], |builder| {
             kept_its_data(builder, &member("b"), &restarted)
         })
@@ -110,12 +110,12 @@ fn a_primary_that_is_down_for_its_role_alone_is_recorded() {
             facts_at: Some(NOW),
             ..Sighting::default()
         };
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], seen)]),
             ..scene()
         };
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.observe(&scene, NOW);
         let changes = changed_members(&mut PlanBuilder::new(&scene, &memory, NOW));
         changes.get(&ADDRESSES[0]).and_then(|member| member.run_id.clone())
@@ -159,7 +159,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
     restarted.primary_link_up = false;
     restarted.replica_offset = 1;
     restarted.lineage.as_mut().unwrap().replid = "fresh".into();
-    let updated = |facts: &Facts| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), facts));
+    let updated = |facts: &InstanceInfo| planning(&group, &[], |builder| primary_by_info(builder, &member("a"), facts));
     let expected = Member {
         run_id: Some(RunId::new("restarted")),
         old: Some(OldCopy::Restarted),
@@ -174,7 +174,7 @@ fn a_primary_that_loaded_its_append_only_file_as_a_replica_is_recorded_with_its_
 /// The group of this instance has forgotten it after it left.
 struct Forgotten(bool);
 
-impl crate::planner::Elsewhere for Forgotten {
+impl crate::planner::FleetLookup for Forgotten {
     fn outsiders(&self, _: GroupId) -> BTreeSet<Address> {
         let left = (!self.0).then_some(ADDRESSES[1]);
         left.into_iter().collect()
@@ -191,9 +191,9 @@ fn an_instance_that_left_is_not_discovered_from_an_older_info() {
         offset: 100,
     }];
     let seen_at = |at| BTreeMap::from([(ADDRESSES[0], seen_up(primary.clone(), at))]);
-    let mut memory = Memory::new(NOW);
+    let mut memory = PlannerState::new(NOW);
     let mut discovers = |is_forgotten, read_at: Instant, now| {
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &seen_at(read_at),
             elsewhere: &Forgotten(is_forgotten),
@@ -208,7 +208,7 @@ fn an_instance_that_left_is_not_discovered_from_an_older_info() {
     let later = NOW.plus(1_000);
     assert!(!discovers(true, NOW, later), "that INFO is older");
     assert!(!discovers(true, later, later), "it is about to be detached");
-    let later = later.plus(Memory::DETACHED_MS);
+    let later = later.plus(PlannerState::DETACHED_MS);
     assert!(discovers(true, later, later), "it follows the primary again");
 }
 
@@ -221,14 +221,14 @@ fn a_restart_that_makes_a_master_is_on_record_also_without_sync() {
         ..member("b")
     };
     let mut restarted = facts("b, restarted", Role::Primary);
-    let recorded = |known: &Member, facts: &Facts| {
+    let recorded = |known: &Member, facts: &InstanceInfo| {
         let (group, sightings) = (group(), BTreeMap::new());
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             ..scene()
         };
-        let memory = Memory::new(NOW);
+        let memory = PlannerState::new(NOW);
         let builder = PlanBuilder::new(&scene, &memory, NOW);
         member_by_info(&builder, ADDRESSES[1], known, facts).unwrap()
     };
@@ -273,7 +273,7 @@ fn a_listed_replica_that_is_silent_is_not_discovered() {
         address: ADDRESSES[1],
         offset: 100,
     }];
-    let discovers = |primary: &Facts| {
+    let discovers = |primary: &InstanceInfo| {
         planning(&group, &[(ADDRESSES[0], primary)], |builder| {
             let mut changes = BTreeMap::new();
             let mut builder = PlanBuilder::new(builder.scene, builder.memory, NOW);
@@ -288,7 +288,7 @@ fn a_listed_replica_that_is_silent_is_not_discovered() {
 
 struct Regions;
 
-impl crate::planner::Elsewhere for Regions {
+impl crate::planner::FleetLookup for Regions {
     fn region(&self, address: Address) -> &str {
         if address == ADDRESSES[0] { "bj" } else { "nj" }
     }
@@ -308,7 +308,7 @@ fn who_was_promoted_since_the_backup_is_not_marked_before_the_primary_is_proven(
             ..member("b")
         };
         group.members.insert(ADDRESSES[1], known.clone());
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             elsewhere: &Regions,
             ..scene()
@@ -326,7 +326,7 @@ fn a_server_of_others_at_an_address_from_a_backup_does_not_go_on_record() {
     let mut found = facts("of others", Role::Primary);
     found.lineage.as_mut().unwrap().replid = "theirs".into();
     (found.keys, found.loaded) = (10, Loaded::Snapshot(0));
-    let recorded = |found: &Facts| {
+    let recorded = |found: &InstanceInfo| {
         let mut group = Group {
             unproven: true,
             ..group()

@@ -4,18 +4,18 @@
 //! unknown one, that appears at the address of a member must be reported and never ordered.
 
 use cfgserver_model::{
-    Address, Facts, Group, GroupName, Identity, Lineage, Member, Quarantine, RedisCluster, Role, RunId,
+    Address, Group, GroupName, Identity, InstanceInfo, Lineage, Member, Quarantine, RedisCluster, Role, RunId,
 };
 
-use crate::planner::Elsewhere;
+use crate::planner::FleetLookup;
 
 /// Why the instance at `address` does not belong to `group`; `None` without evidence.
 pub(crate) fn evidence(
     group: &Group,
-    elsewhere: &dyn Elsewhere,
+    elsewhere: &dyn FleetLookup,
     address: Address,
     member: &Member,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Option<Quarantine> {
     if let Some(why) = claimed_elsewhere(group, elsewhere, address, facts) {
         return Some(why);
@@ -38,9 +38,9 @@ pub(crate) fn evidence(
 /// Why an instance belongs to another group or to a Redis Cluster. Not even an operator's failover takes it from there.
 pub(crate) fn claimed_elsewhere(
     group: &Group,
-    elsewhere: &dyn Elsewhere,
+    elsewhere: &dyn FleetLookup,
     address: Address,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Option<Quarantine> {
     if facts.cluster_enabled {
         return Some(format!("it {}", RedisCluster::NO_GROUP).into());
@@ -71,7 +71,7 @@ fn is_unknown_in_strict_group(group: &Group, address: Address, member: &Member, 
 }
 
 /// Whether the data descends from that of the group, or from the recorded data of this member.
-pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) -> bool {
+pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     let own = member.lineage.as_ref().filter(|_| member.synced);
     let its = facts.lineage.as_ref();
     related(its, group.primary_lineage()) || related(its, own) || member.synced && has_id_of_its_own(member, facts)
@@ -80,10 +80,10 @@ pub(crate) fn of_group_lineage(group: &Group, member: &Member, facts: &Facts) ->
 /// The other group whose data the instance has, if a group has recorded that data.
 pub(crate) fn data_owner(
     group: &Group,
-    elsewhere: &dyn Elsewhere,
+    elsewhere: &dyn FleetLookup,
     address: Address,
     member: &Member,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Option<GroupName> {
     if of_group_lineage(group, member, facts) {
         return None;
@@ -98,7 +98,7 @@ pub(crate) fn data_owner(
     ids.find_map(|id| elsewhere.replid(group.id, id))
 }
 
-fn foreign_replication(group: &Group, elsewhere: &dyn Elsewhere, facts: &Facts) -> Option<String> {
+fn foreign_replication(group: &Group, elsewhere: &dyn FleetLookup, facts: &InstanceInfo) -> Option<String> {
     match facts.role {
         Role::Replica => {
             let primary = facts.primary?;
@@ -116,7 +116,7 @@ fn foreign_replication(group: &Group, elsewhere: &dyn Elsewhere, facts: &Facts) 
 }
 
 /// Whether who follows an address gets the data of this group there: from a member, a former primary, or a keeper.
-pub(crate) fn is_source_of(group: &Group, elsewhere: &dyn Elsewhere, address: Address) -> bool {
+pub(crate) fn is_source_of(group: &Group, elsewhere: &dyn FleetLookup, address: Address) -> bool {
     group.has_address(address) || was_primary(group, address) || elsewhere.is_keeper(address)
 }
 
@@ -133,7 +133,7 @@ pub(crate) fn same_replid(one: Option<&Lineage>, other: Option<&Lineage>) -> boo
 
 /// Whether the recorded process is a master whose replication id says nothing about the origin of its data. A restarted Redis draws a new
 /// one for its first replica, and Dragonfly and KeyDB at a promotion too, without a second one that shows the origin.
-pub(crate) fn has_id_of_its_own(member: &Member, facts: &Facts) -> bool {
+pub(crate) fn has_id_of_its_own(member: &Member, facts: &InstanceInfo) -> bool {
     let same_process = member.run_id.as_ref() == Some(&facts.run_id);
     let has_no_origin = member.old.is_some() && facts.lineage.as_ref().is_none_or(|its| its.replid2.is_none());
     facts.role == Role::Primary
@@ -143,7 +143,7 @@ pub(crate) fn has_id_of_its_own(member: &Member, facts: &Facts) -> bool {
 
 /// Whether the instance copied data that is neither the group's nor its own recorded data. A restarted master has a new
 /// id and its own data; a master that is still the recorded process was promoted after such a copy.
-pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &Facts) -> bool {
+pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &InstanceInfo) -> bool {
     if member.is_some_and(|member| has_id_of_its_own(member, facts)) {
         return false;
     }
@@ -160,7 +160,7 @@ pub(crate) fn copied_other_data(group: &Group, member: Option<&Member>, facts: &
 }
 
 /// Whether the data was copied from a replica of the group, as after `REPLICAOF` on a primary.
-fn is_copy_of_replica(group: &Group, facts: &Facts) -> bool {
+fn is_copy_of_replica(group: &Group, facts: &InstanceInfo) -> bool {
     // Its source may have been promoted by hand and restarted since, under an id that the group never had on record.
     let source = group.followed_replica(facts);
     let has_data =
@@ -172,7 +172,7 @@ fn is_copy_of_replica(group: &Group, facts: &Facts) -> bool {
 }
 
 /// Whether the instance is loading a copy. Its own data is deleted then, though its lineage is still the old one.
-pub(crate) fn is_loading_copy(facts: &Facts) -> bool {
+pub(crate) fn is_loading_copy(facts: &InstanceInfo) -> bool {
     facts.role == Role::Replica && facts.loading
 }
 

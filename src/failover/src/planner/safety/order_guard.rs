@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Facts, Failover, FailoverKind, Group, RunId, Sighting, Stage, Timestamp, Verdict};
+use cfgserver_model::{
+    Address, Failover, FailoverKind, Group, InstanceInfo, RunId, Sighting, Stage, Timestamp, Verdict,
+};
 
 use crate::planner::Order;
 use crate::planner::safety::identity;
@@ -16,7 +18,7 @@ use crate::planner::same_process::is_primary_itself;
 #[derive(Clone, Copy, Debug)]
 pub struct Read<'a> {
     /// The last INFO that was read on the connection of the order.
-    pub facts: &'a Facts,
+    pub facts: &'a InstanceInfo,
     /// The wall clock of this node.
     pub wall: Timestamp,
 }
@@ -60,7 +62,7 @@ pub fn still_stands(
             };
             let is_as_recorded = sightings.get(source).is_some_and(|seen| {
                 let recorded = group.members.get(source).and_then(|member| member.run_id.as_ref());
-                let as_recorded = |facts: &Facts| recorded == Some(&facts.run_id);
+                let as_recorded = |facts: &InstanceInfo| recorded == Some(&facts.run_id);
                 seen.verdict == Verdict::Up && seen.facts.as_deref().is_none_or(as_recorded)
             });
             is_as_recorded || defects::is_on(Mutation::CarelessRepair)
@@ -74,7 +76,7 @@ pub fn still_stands(
     }
 }
 
-fn lacks_source_data(group: &Group, sightings: &BTreeMap<Address, Sighting>, copier: &Facts) -> bool {
+fn lacks_source_data(group: &Group, sightings: &BTreeMap<Address, Sighting>, copier: &InstanceInfo) -> bool {
     let primary = sightings.get(&group.primary).and_then(|seen| seen.facts.as_deref());
     primary.is_some_and(|primary| has_lost_data(group, primary, Some(copier)))
         && !defects::is_on(Mutation::CarelessRepair)
@@ -96,7 +98,7 @@ fn is_stranger(group: &Group, sightings: &BTreeMap<Address, Sighting>, address: 
 pub(crate) fn broken_rule(
     group: &Group,
     (address, run_id): (Address, &RunId),
-    facts: Option<&Facts>,
+    facts: Option<&InstanceInfo>,
     order: &Order,
     wall: Timestamp,
 ) -> Option<&'static str> {
@@ -212,7 +214,7 @@ mod tests {
         let open = promoting(ADDRESSES[1], "b");
         let (own, mut other) = (facts("b", Role::Replica), facts("b", Role::Replica));
         other.lineage.as_mut().unwrap().replid = "fresh".into();
-        let is_allowed = |read: &Facts, probed: &Facts| {
+        let is_allowed = |read: &InstanceInfo, probed: &InstanceInfo| {
             let seen = Sighting {
                 facts: Some(Arc::new(probed.clone())),
                 ..Sighting::default()

@@ -1,18 +1,18 @@
 //! An instance in another region that was promoted while it copied the primary: by people, or by the nodes of a cluster that has
 //! taken that region over and is out of sight now. What it has accepted since is nowhere else, so no node takes it back by itself.
 
-use cfgserver_model::{Address, Facts, Group, Lineage, Member, OldCopy, Role, Timestamp};
+use cfgserver_model::{Address, Group, InstanceInfo, Lineage, Member, OldCopy, Role, Timestamp};
 
-use crate::planner::Elsewhere;
+use crate::planner::FleetLookup;
 use crate::planner::data::estimate::LONG_AGO_MS;
 
 /// Whether this master was promoted in another region than that of the primary, and not as the candidate of a failover of this
 /// cluster. That is on record, because the primary and the instance itself may be restarted since, and have other replication ids.
 pub fn is_promoted_abroad(
     group: &Group,
-    elsewhere: &dyn Elsewhere,
+    elsewhere: &dyn FleetLookup,
     address: Address,
-    facts: &Facts,
+    facts: &InstanceInfo,
     now: Timestamp,
 ) -> bool {
     let given_up = group.given_up.get(&address);
@@ -25,20 +25,20 @@ pub fn is_promoted_abroad(
 
 /// Whether the primary has gone on with the history of this master: it is a former primary, also if the record is from a backup in which it
 /// was a replica.
-fn was_replaced(group: &Group, facts: &Facts) -> bool {
+fn was_replaced(group: &Group, facts: &InstanceInfo) -> bool {
     let left = group.primary_lineage().and_then(|lineage| lineage.replid2.as_ref());
     left.is_some() && left == facts.lineage.as_ref().map(|lineage| &lineage.replid)
 }
 
 /// A promoted instance that is restarted without its data has nothing to keep.
-fn stays_promoted(member: &Member, facts: &Facts) -> bool {
+fn stays_promoted(member: &Member, facts: &InstanceInfo) -> bool {
     let has_its_data = member.run_id.as_ref() == Some(&facts.run_id) || facts.keys > 0 || facts.loading;
     member.promoted && has_its_data
 }
 
 /// Whether a master has left the history of the group, as the process on record. A former primary has not, and neither has an
 /// instance that was restarted without its configuration.
-fn has_left(group: &Group, member: &Member, facts: &Facts) -> bool {
+fn has_left(group: &Group, member: &Member, facts: &InstanceInfo) -> bool {
     // A former primary that has not been in sync since the last switch.
     let switched_at = group.switches.last().map_or(Timestamp(0), |switch| switch.at);
     let is_promoted = |member: &&Member| match member.old {
@@ -65,7 +65,7 @@ mod tests {
 
     struct Regions(&'static str);
 
-    impl Elsewhere for Regions {
+    impl FleetLookup for Regions {
         fn region(&self, address: Address) -> &str {
             if address == ADDRESSES[0] { "bj" } else { self.0 }
         }
@@ -75,7 +75,7 @@ mod tests {
     fn only_one_that_was_promoted_in_another_region_is_left_alone() {
         let mut group = group();
         group.members.insert(ADDRESSES[1], member("b"));
-        let is_left_alone = |region, change: fn(&mut Facts)| {
+        let is_left_alone = |region, change: fn(&mut InstanceInfo)| {
             let mut promoted = facts("b", Role::Primary);
             let lineage = promoted.lineage.as_mut().unwrap();
             (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
@@ -85,7 +85,7 @@ mod tests {
         assert!(is_left_alone("nj", |_| {}));
         assert!(!is_left_alone("bj", |_| {}));
         assert!(!is_left_alone("", |_| {}));
-        let restarted = |facts: &mut Facts| facts.run_id = cfgserver_model::RunId::new("another");
+        let restarted = |facts: &mut InstanceInfo| facts.run_id = cfgserver_model::RunId::new("another");
         assert!(!is_left_alone("nj", restarted));
         // The backup is from before both switches: the one that made it the primary, and the one that replaced it.
         let mut since = group.clone();
@@ -106,7 +106,7 @@ mod tests {
                 NOW
             ));
         }
-        let former = |facts: &mut Facts| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
+        let former = |facts: &mut InstanceInfo| facts.lineage.as_mut().unwrap().replid2 = Some("older".into());
         assert!(!is_left_alone("nj", former));
         let mut promoted = facts("b", Role::Primary);
         let lineage = promoted.lineage.as_mut().unwrap();
@@ -142,7 +142,7 @@ mod tests {
         let lineage = promoted.lineage.as_mut().unwrap();
         (lineage.replid, lineage.replid2) = ("new".into(), Some("data".into()));
         let is_left_alone =
-            |group: &Group, facts: &Facts| is_promoted_abroad(group, &Regions("nj"), ADDRESSES[1], facts, NOW);
+            |group: &Group, facts: &InstanceInfo| is_promoted_abroad(group, &Regions("nj"), ADDRESSES[1], facts, NOW);
         assert!(is_left_alone(&group, &promoted));
         let recorded = Member {
             promoted: true,

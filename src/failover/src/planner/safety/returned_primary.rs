@@ -9,7 +9,7 @@
 
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{
-    Address, Age, Aof, Facts, FailoverKind, Instant, LeftAlone, Lineage, Loaded, Member, Role, RunId,
+    Address, Age, Aof, FailoverKind, InstanceInfo, Instant, LeftAlone, Lineage, Loaded, Member, Role, RunId,
 };
 
 use crate::planner::candidates::selection::{Purpose, select};
@@ -19,7 +19,7 @@ use crate::planner::plan_builder::PlanBuilder;
 use crate::planner::record_members::{in_sync, kept_its_data};
 use crate::planner::safety::identity::{related, same_replid};
 use crate::planner::stages::no_failover;
-use crate::planner::{Memory, Scene, Unfit, host_names, maintenance};
+use crate::planner::{PlannerInput, PlannerState, Unfit, host_names, maintenance};
 
 /// How long to wait for fresh INFO of the replicas.
 const FRESH_WITHIN_MS: Age = 500;
@@ -44,7 +44,12 @@ pub(crate) struct Returned {
 
 impl Returned {
     /// The state of this at `now`, given what it was before.
-    pub(crate) fn observe(known: Option<Self>, scene: &Scene<'_>, primary: &Facts, now: Instant) -> Option<Self> {
+    pub(crate) fn observe(
+        known: Option<Self>,
+        scene: &PlannerInput<'_>,
+        primary: &InstanceInfo,
+        now: Instant,
+    ) -> Option<Self> {
         let group = scene.group;
         let member = group.primary_member()?;
         // The last INFO at an address that the primary has just got is that of its former owner.
@@ -132,7 +137,7 @@ pub(crate) fn is_undecided(builder: &mut PlanBuilder<'_>) -> bool {
     let Some(returned) = returned.filter(|returned| returned.is_restarted || group.failover.is_none()) else {
         return false;
     };
-    let limit = returned.at.plus(Memory::back_within_ms(group));
+    let limit = returned.at.plus(PlannerState::back_within_ms(group));
     let copies = || {
         group
             .replicas()
@@ -161,7 +166,7 @@ fn is_back(builder: &PlanBuilder<'_>, address: Address, member: &Member, returne
 }
 
 /// Whether a replica has a complete copy of the primary that is not on record yet, or of its process before the restart.
-pub(crate) fn is_copied_by(builder: &PlanBuilder<'_>, replica: &Facts) -> bool {
+pub(crate) fn is_copied_by(builder: &PlanBuilder<'_>, replica: &InstanceInfo) -> bool {
     let primary = builder
         .facts(builder.group.primary)
         .filter(|_| builder.memory.returned.is_some());
@@ -190,7 +195,7 @@ fn may_return(builder: &PlanBuilder<'_>, address: Address, member: &Member, sinc
 
 /// Whether a replica had more by its last INFO.
 fn had_more(builder: &PlanBuilder<'_>, address: Address, member: &Member) -> bool {
-    let has_more = |facts: &Facts| check(builder, Replica { address, member, facts }).is_ok();
+    let has_more = |facts: &InstanceInfo| check(builder, Replica { address, member, facts }).is_ok();
     builder.facts(address).is_some_and(|(facts, _)| has_more(&facts))
 }
 
@@ -207,7 +212,7 @@ pub(crate) fn check(builder: &PlanBuilder<'_>, rival: Replica<'_>) -> Result<(),
     }
 }
 
-fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &Facts, returned: &Returned) -> bool {
+fn has_more(builder: &PlanBuilder<'_>, rival: Replica<'_>, primary: &InstanceInfo, returned: &Returned) -> bool {
     let (group, member, replica) = (builder.group, rival.member, rival.facts);
     let copies_it = match &replica.lineage {
         Some(_) => same_replid(replica.lineage.as_ref(), primary.lineage.as_ref()),

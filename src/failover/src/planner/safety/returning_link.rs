@@ -3,7 +3,7 @@
 
 use cfgserver_model::{Address, Age, Instant};
 
-use crate::planner::{Memory, Scene};
+use crate::planner::{PlannerInput, PlannerState};
 
 /// Every node has seen an instance so long after its return: an attempt to connect that still fails, the pause, and the report of a vote.
 /// These are shorter with a shorter down-after.
@@ -11,8 +11,8 @@ const SEEN_MS_MAX: Age = 3_500;
 
 /// Until when a failover to this candidate waits for the primary: the candidate came into sight during the outage, and is connected to it.
 pub(crate) fn awaits_primary_until(
-    scene: &Scene<'_>,
-    memory: &Memory,
+    scene: &PlannerInput<'_>,
+    memory: &PlannerState,
     candidate: Address,
     now: Instant,
 ) -> Option<Instant> {

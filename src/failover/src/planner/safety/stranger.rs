@@ -20,20 +20,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_model::{
-    Address, Facts, Group, KeyCount, Lineage, Loaded, Member, OldCopy, Position, Quarantine, QuarantineKind, Role,
-    Sighting, Switch, Timestamp,
+    Address, Group, InstanceInfo, KeyCount, Lineage, Loaded, Member, OldCopy, Position, Quarantine, QuarantineKind,
+    Role, Sighting, Switch, Timestamp,
 };
 
 use crate::planner::data::estimate::{self, LONG_AGO_MS, MOMENT_MS, TOGETHER_MS};
 use crate::planner::data::key_counts;
 use crate::planner::safety::identity::{evidence, related, same_replid, was_primary, with_advice};
-use crate::planner::{Memory, Scene};
+use crate::planner::{PlannerInput, PlannerState};
 
 const NEVER_FOLLOWED: &str = "is a master, and was never seen as a replica of this group";
 
 /// Why the instance at the address of a member gets no orders of this group; `None` if it may. The text ends with what to type if it
 /// belongs to the group.
-pub(crate) fn why_no_orders(scene: &Scene<'_>, address: Address, member: &Member, facts: &Facts) -> Option<Quarantine> {
+pub(crate) fn why_no_orders(
+    scene: &PlannerInput<'_>,
+    address: Address,
+    member: &Member,
+    facts: &InstanceInfo,
+) -> Option<Quarantine> {
     let occupant = Occupant::of(scene, address, member, facts);
     evidence(scene.group, scene.elsewhere, address, member, facts).or_else(|| {
         let why = occupant.why_strange().map(str::to_owned);
@@ -51,11 +56,11 @@ pub(crate) struct Occupant<'a> {
     pub(super) now: Timestamp,
     pub(super) address: Address,
     pub(super) member: &'a Member,
-    pub(super) facts: &'a Facts,
+    pub(super) facts: &'a InstanceInfo,
 }
 
 impl<'a> Occupant<'a> {
-    pub(crate) fn of(scene: &Scene<'a>, address: Address, member: &'a Member, facts: &'a Facts) -> Self {
+    pub(crate) fn of(scene: &PlannerInput<'a>, address: Address, member: &'a Member, facts: &'a InstanceInfo) -> Self {
         Self {
             group: scene.group,
             sightings: scene.sightings,
@@ -80,7 +85,7 @@ impl<'a> Occupant<'a> {
     /// Whether the new process behind the name of the primary is an unrelated server: the answer of the resolver may be outdated.
     pub(crate) fn is_unrelated_primary(self) -> bool {
         // A name that keeps leading there is the member: the group does not stay without a primary.
-        let is_overdue = self.now.0.saturating_sub(self.lost_at().0) >= Memory::back_within_ms(self.group);
+        let is_overdue = self.now.0.saturating_sub(self.lost_at().0) >= PlannerState::back_within_ms(self.group);
         !self.group.unproven && !is_overdue && !self.has_our_history() && self.has_other_keys()
     }
 
@@ -196,7 +201,7 @@ impl<'a> Occupant<'a> {
     fn key_counts(self, stream: Option<&Lineage>) -> Vec<KeyCount> {
         let mut counts = key_counts(self.sightings, stream);
         // Another restarted instance may be an unrelated server itself.
-        let is_proven = |(other, _, shown): &(Address, &Sighting, &Facts)| {
+        let is_proven = |(other, _, shown): &(Address, &Sighting, &InstanceInfo)| {
             let member = &self.group.members[other];
             *other == self.group.primary || member.old != Some(OldCopy::Restarted) && !member.was_restarted(shown)
         };
@@ -224,7 +229,7 @@ impl<'a> Occupant<'a> {
     }
 
     /// The other members that have the data of the group, with their last INFO.
-    fn other_copies(self) -> impl Iterator<Item = (Address, &'a Sighting, &'a Facts)> {
+    fn other_copies(self) -> impl Iterator<Item = (Address, &'a Sighting, &'a InstanceInfo)> {
         self.group.members.iter().filter_map(move |(other, member)| {
             let is_copy = (member.synced || *other == self.group.primary) && member.quarantine.is_none();
             let seen = self

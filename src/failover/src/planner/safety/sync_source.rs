@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Facts, Fork, Group, Relation, Role, Sighting, Timelines, Verdict};
+use cfgserver_model::{Address, Fork, Group, InstanceInfo, Relation, Role, Sighting, Timelines, Verdict};
 
 /// Whether another instance may be sent to copy the primary: it is the recorded process, a master, not loading, and has
 /// not lost data that the other instance has. The caller checks that `primary` is fresh.
-pub(crate) fn is_worth_copying(group: &Group, primary: &Facts, copier: Option<&Facts>) -> bool {
+pub(crate) fn is_worth_copying(group: &Group, primary: &InstanceInfo, copier: Option<&InstanceInfo>) -> bool {
     let Some(member) = group.primary_member() else {
         return false;
     };
@@ -16,7 +16,7 @@ pub(crate) fn is_worth_copying(group: &Group, primary: &Facts, copier: Option<&F
 }
 
 /// Whether the primary has lost keys: it has none, and the group or the other instance has some that clients did not delete.
-pub(crate) fn has_lost_data(group: &Group, primary: &Facts, copier: Option<&Facts>) -> bool {
+pub(crate) fn has_lost_data(group: &Group, primary: &InstanceInfo, copier: Option<&InstanceInfo>) -> bool {
     let has_keys = group.primary_member().is_some_and(|member| member.non_empty);
     // Keys that the other instance is loading are not counted yet.
     let others_have = has_keys || copier.is_some_and(|copier| copier.keys > 0 || copier.loading);
@@ -25,7 +25,7 @@ pub(crate) fn has_lost_data(group: &Group, primary: &Facts, copier: Option<&Fact
 }
 
 /// Whether this is the process that the last switch promoted. It has lost nothing since, so it is the truth even if it is empty.
-fn was_promoted(group: &Group, primary: &Facts) -> bool {
+fn was_promoted(group: &Group, primary: &InstanceInfo) -> bool {
     group.switches.last().is_some_and(|last| match &last.to_run_id {
         Some(promoted) => *promoted == primary.run_id && promoted.is_drawn(),
         // Recorded by an earlier release.
@@ -34,7 +34,7 @@ fn was_promoted(group: &Group, primary: &Facts) -> bool {
 }
 
 /// Whether an instance has keys, and the primary has lost all of its own.
-pub(crate) fn has_keys_alone(group: &Group, primary: &Facts, instance: &Facts) -> bool {
+pub(crate) fn has_keys_alone(group: &Group, primary: &InstanceInfo, instance: &InstanceInfo) -> bool {
     instance.keys > 0 && has_lost_data(group, primary, Some(instance))
 }
 
@@ -58,14 +58,14 @@ pub fn has_the_only_keys(group: &Group, seen: &BTreeMap<Address, Sighting>, addr
 }
 
 /// Whether the instance was to join the group empty, and has got data since. That was never the group's.
-pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, facts: &Facts) -> bool {
+pub(crate) fn would_lose_foreign_data(group: &Group, address: Address, facts: &InstanceInfo) -> bool {
     let joins = group.members.get(&address).is_some_and(|member| member.joining);
     joins && (facts.keys > 0 || facts.loading) && facts.role == Role::Primary
 }
 
 /// Whether the primary has all data that the other instance ever received from it. Missing keys were then deleted, not
 /// lost.
-fn has_all_sent_data(group: &Group, primary: &Facts, copier: &Facts) -> bool {
+fn has_all_sent_data(group: &Group, primary: &InstanceInfo, copier: &InstanceInfo) -> bool {
     // What a master has after it left the present timeline of the primary are its own writes.
     let left = copier.fork_position().filter(|_| copier.role == Role::Primary);
     let left = left.filter(|fork| primary.lineage.as_ref().is_some_and(|ours| ours.replid == fork.replid));
@@ -84,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    fn may_be_copied(change: impl FnOnce(&mut Facts, &mut Facts)) -> bool {
+    fn may_be_copied(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo)) -> bool {
         let (mut primary, mut copier) = (facts("a", Role::Primary), facts("b", Role::Replica));
         change(&mut primary, &mut copier);
         is_worth_copying(&group(), &primary, Some(&copier))

@@ -18,15 +18,15 @@
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Facts, Failover, Fault, HostName, Instant, NamedReplica, Role, RunId};
+use cfgserver_model::{Address, Age, Failover, Fault, HostName, InstanceInfo, Instant, NamedReplica, Role, RunId};
 
 use super::promote::{RETRY_MS, abort};
 use crate::planner::candidates::leading;
-use crate::planner::memory::{Attempt, LinkMemory, OrderMemory};
 use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::planner::stages::promote::fence::{
     Gate, PAUSE_MS, Pausing, Written, has_all, pause, promoted_before, read_meanwhile, written,
 };
+use crate::planner::state::{Attempt, LinkMemory, OrderMemory};
 use crate::planner::{Action, Order, OrderFault};
 
 /// Time limit for the old primary to step down, and so for its paused writes. Longer than FAILOVER waits for the next
@@ -189,7 +189,7 @@ fn step_down(
     failover: &Failover,
     attempt: &Attempt,
     run_id: &RunId,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Gate {
     let primary = failover.old_primary;
     let is_any = |_: &Order| true;
@@ -271,7 +271,7 @@ fn has_lost_its_link(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &A
 }
 
 /// The last INFO on an order connection, if it was read in this stage.
-fn read_in_stage(builder: &PlanBuilder<'_>, address: Address, attempt: &Attempt) -> Option<Arc<Facts>> {
+fn read_in_stage(builder: &PlanBuilder<'_>, address: Address, attempt: &Attempt) -> Option<Arc<InstanceInfo>> {
     match builder.memory.links.get(&address) {
         Some(LinkMemory::Open { facts, facts_at, .. }) if *facts_at >= attempt.entered_at => Some(facts.clone()),
         _ => None,
@@ -284,7 +284,7 @@ fn pause_and_step_down(
     failover: &Failover,
     attempt: &Attempt,
     run_id: &RunId,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Gate {
     let primary = failover.old_primary;
     let since = match pause(builder, primary, run_id, attempt) {
@@ -334,7 +334,7 @@ fn order_own_failover(
     builder: &mut PlanBuilder<'_>,
     failover: &Failover,
     run_id: &RunId,
-    facts: &Facts,
+    facts: &InstanceInfo,
     why: &str,
 ) -> Gate {
     if facts.failing_over.is_none() {

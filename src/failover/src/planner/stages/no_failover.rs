@@ -340,13 +340,13 @@ mod tests {
     use super::*;
     use crate::detection::Tally;
     use crate::planner::testing::scene;
-    use crate::planner::{Memory, Scene};
+    use crate::planner::{PlannerInput, PlannerState};
 
     /// Until when a single Down vote of three nodes waits, if `up` others saw the primary Up, and only one from
     /// `EXPIRED_AT` on.
     fn waits_until(up: u32, now: Instant) -> Option<Instant> {
         let group = group();
-        let mut memory = Memory::new(Instant(0));
+        let mut memory = PlannerState::new(Instant(0));
         let mut waits = None;
         for (up, at) in [(up, Instant(0)), (1, EXPIRED_AT), (1, now)] {
             let tally = Tally {
@@ -355,7 +355,7 @@ mod tests {
                 electorate: 3,
                 ..Tally::default()
             };
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &group,
                 tally: &tally,
                 ..scene()

@@ -9,16 +9,16 @@ pub(super) mod fence;
 use std::sync::Arc;
 
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Age, Facts, Failover, FailoverKind, Fault, Instant, Role, Verdict};
+use cfgserver_model::{Address, Age, Failover, FailoverKind, Fault, InstanceInfo, Instant, Role, Verdict};
 use cfgserver_state::{Command, SwitchProof};
 pub(crate) use fence::PAUSE_MS;
 use fence::{Gate, fence};
 
 use crate::planner::candidates::selection::{Purpose, select};
-use crate::planner::memory::{Attempt, OrderMemory};
 use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
 use crate::planner::safety::identity;
 use crate::planner::safety::identity::related;
+use crate::planner::state::{Attempt, OrderMemory};
 use crate::planner::{Action, Order, OrderFault, leader_handover};
 
 /// Age limit of INFO of the candidate when the order is sent.
@@ -64,7 +64,7 @@ pub(crate) fn plan(builder: &mut PlanBuilder<'_>, failover: &Failover) {
 /// State of the committed candidate.
 enum Candidate {
     /// The committed process reported `role:master` on the connection of the order.
-    Promoted(Arc<Facts>),
+    Promoted(Arc<InstanceInfo>),
     /// The order can be sent as soon as the old primary is fenced.
     Ready,
     /// A connection or a reply is missing.
@@ -162,7 +162,7 @@ fn order_was_held_back(last: &OrderView<'_>, read_at: Instant) -> bool {
 /// Whether the last INFO on the connection is from before the candidate had the group's data.
 /// [`order_guard`](crate::planner::safety::order_guard) would hold the order back for that, although the probe
 /// has newer INFO.
-fn connection_info_is_outdated(builder: &PlanBuilder<'_>, failover: &Failover, read: &Facts) -> bool {
+fn connection_info_is_outdated(builder: &PlanBuilder<'_>, failover: &Failover, read: &InstanceInfo) -> bool {
     let member = builder.group.members.get(&failover.candidate);
     identity::copied_other_data(builder.group, member, read) || identity::is_loading_copy(read)
 }
@@ -179,7 +179,7 @@ fn copied_other_data(builder: &PlanBuilder<'_>, failover: &Failover) -> bool {
 }
 
 /// Whether the candidate had completed the copy of an empty primary just before its promotion.
-fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &Facts) -> bool {
+fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
     let Some(member) = builder.group.members.get(&failover.candidate) else {
         return false;
     };
@@ -190,7 +190,7 @@ fn lost_its_data(builder: &PlanBuilder<'_>, failover: &Failover, facts: &Facts) 
 }
 
 /// Whether the candidate had completed a copy of another group's data just before its promotion.
-fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, facts: &Facts) -> bool {
+fn has_data_of_another_group(builder: &PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) -> bool {
     let (group, address) = (builder.group, failover.candidate);
     let member = group.members.get(&address);
     member.is_some_and(|member| identity::data_owner(group, builder.scene.elsewhere, address, member, facts).is_some())
@@ -224,13 +224,13 @@ fn state_by_reply(builder: &mut PlanBuilder<'_>, failover: &Failover, memory: &O
 /// Whether the probe has seen another process at the address since this leader first saw the stage.
 fn restarted(builder: &PlanBuilder<'_>, failover: &Failover, attempt: &Attempt) -> bool {
     builder.sighting(failover.candidate).is_some_and(|sighting| {
-        let other = |facts: &Arc<Facts>| facts.run_id != failover.candidate_run_id;
+        let other = |facts: &Arc<InstanceInfo>| facts.run_id != failover.candidate_run_id;
         let fresh = sighting.facts_at.is_some_and(|at| at > attempt.entered_at);
         fresh && sighting.facts.as_ref().is_some_and(other)
     })
 }
 
-fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, facts: &Facts) {
+fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, facts: &InstanceInfo) {
     if is_other_process(failover, facts) {
         return builder.record_defect("only the committed process completes a promotion");
     }
@@ -243,7 +243,7 @@ fn complete(builder: &mut PlanBuilder<'_>, failover: &Failover, facts: &Facts) {
     });
 }
 
-fn is_other_process(failover: &Failover, facts: &Facts) -> bool {
+fn is_other_process(failover: &Failover, facts: &InstanceInfo) -> bool {
     facts.run_id != failover.candidate_run_id && !defects::is_on(Mutation::AnyProcessCompletes)
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, Age, Facts, Failover, FailoverKind, Instant, Mode, ReconfStep, Role, Stage};
+use cfgserver_model::{Address, Age, Failover, FailoverKind, InstanceInfo, Instant, Mode, ReconfStep, Role, Stage};
 use cfgserver_state::Command;
 
 use crate::planner::candidates::release::needs_upgrade;
@@ -136,7 +136,7 @@ fn stepped_down(builder: &PlanBuilder<'_>, address: Address) -> bool {
     failover.is_some_and(|open| open.kind == FailoverKind::Coordinated && open.old_primary == address)
 }
 
-fn follows(builder: &PlanBuilder<'_>, facts: &Facts) -> bool {
+fn follows(builder: &PlanBuilder<'_>, facts: &InstanceInfo) -> bool {
     // An instance whose own FAILOVER does not end still holds writes back.
     if facts.role != Role::Replica || facts.failing_over == Some(true) {
         return false;

@@ -5,19 +5,19 @@
 
 use std::sync::Arc;
 
-use cfgserver_model::{Age, Facts, Failover, Fault, Fork, Role, Twin};
+use cfgserver_model::{Age, Failover, Fault, Fork, InstanceInfo, Role, Twin};
 use cfgserver_state::{Command, SwitchProof};
 
 use super::promote::{RETRY_MS, abort};
-use crate::planner::memory::Attempt;
 use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::state::Attempt;
 use crate::planner::{Action, Order, OrderFault};
 
 /// Time limit for the second promotion: the clients of both halves wait.
 const LIMIT_MS: Age = 2_000;
 
 enum Second {
-    Promoted(Arc<Facts>),
+    Promoted(Arc<InstanceInfo>),
     Wait,
     /// It cannot be promoted, for this reason.
     Lost(Arc<str>),
@@ -28,7 +28,7 @@ pub(super) fn promote(
     builder: &mut PlanBuilder<'_>,
     failover: &Failover,
     attempt: &Attempt,
-    first: &Facts,
+    first: &InstanceInfo,
     twin: &Twin,
 ) {
     match second(builder, attempt, first, twin) {
@@ -62,7 +62,7 @@ pub(super) fn promote(
     }
 }
 
-fn second(builder: &mut PlanBuilder<'_>, attempt: &Attempt, first: &Facts, twin: &Twin) -> Second {
+fn second(builder: &mut PlanBuilder<'_>, attempt: &Attempt, first: &InstanceInfo, twin: &Twin) -> Second {
     let is_promote = |order: &Order| *order == Order::Promote;
     match builder.last_order(twin.address, attempt.entered_at, is_promote) {
         OrderView::UnderWay => return Second::Wait,

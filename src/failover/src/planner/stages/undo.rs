@@ -1,7 +1,7 @@
 //! Stage Undo: a coordinated failover was given up. The old primary gets its role and its writes back, and only then
 //! the failover ends, so that a new leader continues this if the present one dies.
 
-use cfgserver_model::{Age, Facts, Failover, Fault, Role};
+use cfgserver_model::{Age, Failover, Fault, InstanceInfo, Role};
 use cfgserver_state::Command;
 
 use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
@@ -69,7 +69,7 @@ fn undo(builder: &mut PlanBuilder<'_>, failover: &Failover) -> Undone {
     Undone::NotYet
 }
 
-fn accepts_writes(facts: &Facts) -> bool {
+fn accepts_writes(facts: &InstanceInfo) -> bool {
     facts.role == Role::Primary && facts.failing_over != Some(true)
 }
 
@@ -93,16 +93,16 @@ mod tests {
 
     use super::*;
     use crate::detection::Tally;
-    use crate::planner::memory::{LinkMemory, OrderMemory};
+    use crate::planner::state::{LinkMemory, OrderMemory};
     use crate::planner::testing::scene;
-    use crate::planner::{self, Action, LinkFault, Memory, Scene};
+    use crate::planner::{self, Action, LinkFault, PlannerInput, PlannerState};
 
     const NOW: Instant = Instant(1_000_000);
 
     struct Case {
         group: Group,
         tally: Tally,
-        memory: Memory,
+        memory: PlannerState,
     }
 
     impl Case {
@@ -125,12 +125,12 @@ mod tests {
             Self {
                 group,
                 tally: Tally::default(),
-                memory: Memory::new(NOW),
+                memory: PlannerState::new(NOW),
             }
         }
 
         fn plan_at(&mut self, now: Instant) -> Vec<Action> {
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &self.group,
                 tally: &self.tally,
                 ..scene()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::resp::Reply;
-use cfgserver_model::{Address, Age, Aof, Facts, Mode, Role};
+use cfgserver_model::{Address, Age, Aof, InstanceInfo, Mode, Role};
 use cfgserver_state::foreign_sentinels::Hello;
 
 use super::{Action, Finding, InstanceProbe, Turn};
@@ -76,9 +76,9 @@ impl InstanceProbe {
         }
     }
 
-    pub(super) fn take_facts(&mut self, mut facts: Arc<Facts>, text: &[u8], turn: &mut Turn<'_>) {
+    pub(super) fn take_facts(&mut self, mut facts: Arc<InstanceInfo>, text: &[u8], turn: &mut Turn<'_>) {
         if facts.takes_writes && self.detector.rules().recorded == Role::Primary {
-            facts = Arc::new(Facts::clone(&facts).of_primary());
+            facts = Arc::new(InstanceInfo::clone(&facts).of_primary());
         }
         let seen = self.detector.informed(&facts, turn.now);
         self.sighting.informed(facts, text, turn.now);

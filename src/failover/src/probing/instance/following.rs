@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cfgserver_model::runtime_settings::Period;
-use cfgserver_model::{Address, Age, Facts, Group, GroupConfig, Instant, Role, Verdict};
+use cfgserver_model::{Address, Age, Group, GroupConfig, InstanceInfo, Instant, Role, Verdict};
 
 use super::{Action, Connection, InstanceProbe, Request, Slot, Turn};
 use crate::detection::{DetectorRules, ProbeLevel, REMOTE_MS};
@@ -68,7 +68,7 @@ impl InstanceProbe {
         let rules = self.detector.rules();
         // What comes after loading, which instance is a master without being the primary, and that writes are accepted again,
         // must not wait.
-        let unsettled = |facts: &Facts| {
+        let unsettled = |facts: &InstanceInfo| {
             facts.loading
                 || match facts.role {
                     Role::Replica => !facts.primary_link_up,

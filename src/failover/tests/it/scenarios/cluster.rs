@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use cfgserver_failover::detection::Tally;
 use cfgserver_failover::planner::{
-    self, Action, FailoverOptions, FoundHost, LinkFault, Memory, Order, OrderFault, Scene,
+    self, Action, FailoverOptions, FoundHost, LinkFault, Order, OrderFault, PlannerInput, PlannerState,
 };
 use cfgserver_model::{
-    Address, Facts, Group, GroupId, Host, HostName, Instant, Node, NodeId, RunId, Sighting, Times, Timestamp,
+    Address, Group, GroupId, Host, HostName, InstanceInfo, Instant, Node, NodeId, RunId, Sighting, Times, Timestamp,
 };
 use cfgserver_state::{Command, Entry, LEVEL, Outcome, State};
 
@@ -30,7 +30,7 @@ enum Pending {
     LinkOpened(GroupId, Address),
     InfoRead(GroupId, Address),
     Ordered(GroupId, Address, RunId, Order),
-    Answered(GroupId, Address, Box<Result<Option<Facts>, OrderFault>>),
+    Answered(GroupId, Address, Box<Result<Option<InstanceInfo>, OrderFault>>),
     Looked(GroupId, Host, u16, Option<Address>),
 }
 
@@ -50,7 +50,7 @@ pub(super) struct FakeCluster {
     pub(super) stop_at: Option<String>,
     pub(super) lease: bool,
     pub(super) sightings: BTreeMap<NodeId, BTreeMap<Address, Sighting>>,
-    memories: BTreeMap<GroupId, Memory>,
+    memories: BTreeMap<GroupId, PlannerState>,
     pending: Vec<(u64, Pending)>,
     proposing: BTreeSet<GroupId>,
     pub(super) dirty: BTreeSet<GroupId>,
@@ -254,7 +254,7 @@ impl FakeCluster {
         }
     }
 
-    fn read_on_link(&self, address: Address) -> Result<Facts, LinkFault> {
+    fn read_on_link(&self, address: Address) -> Result<InstanceInfo, LinkFault> {
         if self.reaches(self.leader, address) {
             return Ok(self.facts_at(address));
         }
@@ -380,7 +380,7 @@ impl FakeCluster {
             return;
         };
         let now = self.instant();
-        let mut memory = self.memories.remove(&id).unwrap_or_else(|| Memory::new(now));
+        let mut memory = self.memories.remove(&id).unwrap_or_else(|| PlannerState::new(now));
         let plan = self.with_scene(&group, |scene| {
             memory.observe(scene, now);
             let plan = planner::plan(scene, &memory, now);
@@ -405,10 +405,10 @@ impl FakeCluster {
         }
     }
 
-    pub(super) fn with_scene<T>(&self, group: &Group, look: impl FnOnce(&Scene<'_>) -> T) -> T {
+    pub(super) fn with_scene<T>(&self, group: &Group, look: impl FnOnce(&PlannerInput<'_>) -> T) -> T {
         let nothing = BTreeMap::new();
         let tally = self.tally(group);
-        look(&Scene {
+        look(&PlannerInput {
             group,
             sightings: self.sightings.get(&self.leader).unwrap_or(&nothing),
             tally: &tally,
@@ -422,7 +422,10 @@ impl FakeCluster {
     pub(super) fn manual_failover(&mut self, name: &str, options: FailoverOptions) {
         let group = self.group(name);
         let now = self.instant();
-        let mut memory = self.memories.remove(&group.id).unwrap_or_else(|| Memory::new(now));
+        let mut memory = self
+            .memories
+            .remove(&group.id)
+            .unwrap_or_else(|| PlannerState::new(now));
         let asked = self.with_scene(&group, |scene| {
             let asked = planner::plan_manual_failover(scene, &memory, options, now);
             for action in asked.iter().flatten() {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use cfgserver_failover::planner::Order;
 use cfgserver_model::{
-    Address, Aof, Copied, Facts, HostName, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine, RequestCounts,
-    Role, RunId, ServerRelease,
+    Address, Aof, Copied, HostName, InstanceInfo, Lineage, Loaded, MemorySizes, NamedReplica, ReplicaLine,
+    RequestCounts, Role, RunId, ServerRelease,
 };
 
 /// How long a full copy of the data takes.
@@ -300,7 +300,7 @@ impl Server {
         self.link_up && same && self.linked_to == primary.starts
     }
 
-    pub(super) fn facts(&self, others: &BTreeMap<Address, Self>, now: u64) -> Facts {
+    pub(super) fn facts(&self, others: &BTreeMap<Address, Self>, now: u64) -> InstanceInfo {
         let replica = self.follows.is_some();
         let attached = |other: &&Self| {
             let attached = other.link_up || other.syncing_until.is_some();
@@ -313,7 +313,7 @@ impl Server {
             Some(host) => host.to_string(),
             None => self.follows.map(|address| address.ip.to_string()).unwrap_or_default(),
         };
-        Facts {
+        InstanceInfo {
             run_id: self.run_id(),
             release: ServerRelease::redis(self.version.clone()),
             role: if replica { Role::Replica } else { Role::Primary },

@@ -12,7 +12,7 @@
 //! cut NODE A | heal NODE A | lease yes|no | crash leader | crash nodes | crash at POINT | failover G | reset G | show G | next G
 //! ```
 
-use cfgserver_failover::planner::{self, FailoverOptions, Memory};
+use cfgserver_failover::planner::{self, FailoverOptions, PlannerState};
 use cfgserver_model::settings::{self, Kind};
 use cfgserver_model::{Address, Automatic, GroupName, HostName, Setting, Stage, Timestamp};
 use cfgserver_state::{Command, Outcome, ResetGroup, SharedSetting};
@@ -262,7 +262,9 @@ fn parse_options(words: &[&str]) -> FailoverOptions {
 /// Prints when the next failover is due, as `CFG EXPLAIN` does.
 fn next_attempt(cluster: &mut FakeCluster, name: &str) {
     let (group, now) = (cluster.group(name), cluster.instant());
-    let lines = cluster.with_scene(&group, |scene| planner::explain(scene, &Memory::new(now), None, now));
+    let lines = cluster.with_scene(&group, |scene| {
+        planner::explain(scene, &PlannerState::new(now), None, now)
+    });
     let line = lines.into_iter().find(|line| line.starts_with("next attempt"));
     cluster.print(line.unwrap());
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cfgserver_failover::detection::Tally;
-use cfgserver_failover::planner::{self, Scene};
-use cfgserver_model::{Address, Facts, Group, Instant, LinkState, NodeId, Sighting, Verdict};
+use cfgserver_failover::planner::{self, PlannerInput};
+use cfgserver_model::{Address, Group, InstanceInfo, Instant, LinkState, NodeId, Sighting, Verdict};
 
 use super::cluster::FakeCluster;
 use super::server::{Disk, Server};
@@ -18,7 +18,7 @@ impl FakeCluster {
         answers && !self.cut.contains(&(node, address))
     }
 
-    pub(super) fn facts_at(&self, address: Address) -> Facts {
+    pub(super) fn facts_at(&self, address: Address) -> InstanceInfo {
         let server = self.at(address).expect("an instance");
         server.facts(&self.servers, self.now)
     }
@@ -141,7 +141,7 @@ impl FakeCluster {
         if !planner::lacks_candidate(group) {
             return BTreeSet::new();
         }
-        let scene = Scene {
+        let scene = PlannerInput {
             group,
             sightings: &self.sightings[&node],
             tally: &Tally::default(),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cfgserver_failover::detection::{databases, parse_info};
 use cfgserver_io::random;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Age, Facts, Instant, Role, ServerRelease};
+use cfgserver_model::{Age, InstanceInfo, Instant, Role, ServerRelease};
 use cfgserver_relay::{APPLY_SCRIPT, CLAIM_SCRIPT, COPY_SCRIPT, Filling, Found, Mark, Stamp, Start, UNSETTLED, Wish};
 use cfgserver_state::keepers::{Ids, Pair, PairSide};
 use tracing::{info, warn};
@@ -45,7 +45,7 @@ pub(super) struct Begun {
 /// What a claim has found.
 struct Seen {
     found: Found,
-    facts: Facts,
+    facts: InstanceInfo,
     has_mark: bool,
 }
 
@@ -135,7 +135,7 @@ async fn prepare(keeper: &Keeper, pair: &Pair, side: usize) -> Result<(Primary, 
     }
 }
 
-fn facts(info: &[u8], side: &PairSide) -> Result<Facts, Halt> {
+fn facts(info: &[u8], side: &PairSide) -> Result<InstanceInfo, Halt> {
     let fault = |why: &str| Halt::Fault(format!("{}: {why}", side.primary));
     let facts = parse_info(info).map_err(|error| fault(&error.to_string()))?;
     if facts.role != Role::Primary || facts.loading {

@@ -13,7 +13,7 @@ use tracing::{error, info};
 use super::Halt;
 use super::outdated::save;
 use super::primary::{FIRST_CURSOR, LONG_LIMIT, Primary, bulks, word};
-use super::relay::{Session, Shared};
+use super::relay::{RelayState, Session};
 
 /// A page takes a round trip, and blocks the instance for about a microsecond a key.
 const FILL_KEYS: usize = 4_000;
@@ -37,7 +37,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 pub(super) struct Keys<'a> {
     pub(super) session: &'a Session<'a>,
-    pub(super) shared: &'a Shared,
+    pub(super) shared: &'a RelayState,
     /// The place of the decider in the pair.
     pub(super) place: usize,
     /// The follower had keys when the relay began.

@@ -10,7 +10,7 @@ use cfgserver_failover::detection::parse_info;
 use cfgserver_io::{lock, random};
 use cfgserver_leader::planned_work::setting_value;
 use cfgserver_model::resp::{Reply, request};
-use cfgserver_model::{Age, Facts, Instant, Role};
+use cfgserver_model::{Age, InstanceInfo, Instant, Role};
 use cfgserver_redis::{Link, Pushed, Subscription, Target};
 use cfgserver_relay::{CHANNEL, Noter, Signal, has_expired_events};
 use tracing::warn;
@@ -67,7 +67,7 @@ async fn ask(link: &mut Link, words: Vec<Bytes>, limit: Duration) -> anyhow::Res
 /// The id and the last byte of a primary's stream. No command or transaction is open there.
 pub(super) async fn head(link: &mut Link) -> anyhow::Result<(String, u64)> {
     let info = ask(link, request(["INFO"]), REPLY_LIMIT).await?;
-    let Facts {
+    let InstanceInfo {
         role,
         lineage,
         primary_offset,

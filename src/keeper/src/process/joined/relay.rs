@@ -50,7 +50,7 @@ pub(super) struct Session<'a> {
 }
 
 /// The relay, for the loop that feeds it and for those that list keys.
-pub(super) struct Shared {
+pub(super) struct RelayState {
     pub(super) relay: Mutex<Relay>,
     pub(super) has_news: Notify,
 }
@@ -210,7 +210,7 @@ fn value(reply: &Reply) -> Option<Value> {
 /// The loop that feeds the relay.
 struct Pump<'a> {
     session: &'a Session<'a>,
-    shared: &'a Shared,
+    shared: &'a RelayState,
     /// The place of the decider in the pair.
     place: usize,
     decider: Connected,
@@ -239,7 +239,7 @@ impl Session<'_> {
         if no_copies.is_some() {
             relay.forbid_copies();
         }
-        let shared = Shared {
+        let shared = RelayState {
             relay: Mutex::new(relay),
             has_news: Notify::new(),
         };

@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use cfgserver_model::resp::request;
-use cfgserver_model::{Address, Age, Facts, GroupConfig, InstanceLogin, Instant, PromotionKind, RedisCluster, Term};
+use cfgserver_model::{
+    Address, Age, GroupConfig, InstanceInfo, InstanceLogin, Instant, PromotionKind, RedisCluster, Term,
+};
 use cfgserver_redis_cluster::{ClusterOrder, OrderKind};
 use cfgserver_state::State;
 use tracing::{info, warn};
@@ -129,7 +131,7 @@ impl Orders<'_> {
 
     async fn send(&self, order: &ClusterOrder, requests: &[Request]) -> Result<(), OrderError> {
         let context = self.context;
-        let is_wanted = |state: &State, facts: &Facts| {
+        let is_wanted = |state: &State, facts: &InstanceInfo| {
             context.now().since(self.planned_at) <= PICTURE_MS_MAX
                 && order.kind.fits(facts)
                 && state.wants_orders(self.cluster, context.times().wall)

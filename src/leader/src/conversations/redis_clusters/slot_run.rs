@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{
-    Age, ClusterPicture, Facts, Instant, Measure, RedisCluster, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots, Term,
+    Age, ClusterPicture, InstanceInfo, Instant, Measure, RedisCluster, SlotBatch, SlotGoal, SlotSizes, SlotWork, Slots,
+    Term,
 };
 use cfgserver_redis_cluster::{
     SetSlot, SlotAt, SlotJob, SlotStep, SlotWish, adopt, needs_sizes, next_slot_step, note_fault, plan_slots, turn_back,
@@ -128,7 +129,7 @@ impl<'a> SlotRun<'a> {
     /// Sends requests to a primary, while the record is this job's.
     pub(super) async fn order(&self, place: usize, requests: &[Request], limit: Duration) -> Result<Vec<Reply>, Stop> {
         let (context, (address, answers)) = (self.calls.context, self.primaries.nodes[place]);
-        let is_wanted = |state: &State, _: &Facts| {
+        let is_wanted = |state: &State, _: &InstanceInfo| {
             context.now().since(self.asked_at) <= ANSWERS_MS_MAX
                 && state.wants_orders(&self.cluster, context.times().wall)
         };

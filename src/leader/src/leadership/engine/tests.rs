@@ -2,7 +2,7 @@
 
 use cfgserver_failover::detection::parse_info;
 use cfgserver_model::testing::seen_up;
-use cfgserver_model::{Facts, GroupName, Joining, Node, RunId, Sighting, Times, Timestamp};
+use cfgserver_model::{GroupName, InstanceInfo, Joining, Node, RunId, Sighting, Times, Timestamp};
 use cfgserver_state::{Entry, MembersChange, NewMembers, Outcome, PlannedWorkChange, apply};
 
 use super::*;
@@ -27,7 +27,7 @@ fn address(host: u8) -> Address {
     Address::new([10, 0, 0, host].into(), 6379).unwrap()
 }
 
-fn info(host: u8, replication: &str) -> Facts {
+fn info(host: u8, replication: &str) -> InstanceInfo {
     let text = format!(
         "redis_version:7.0.15\r\nrun_id:{host:040}\r\nuptime_in_seconds:9\r\n{replication}master_replid:{:040}\r\n\
          master_repl_offset:100\r\ndb0:keys=1,expires=0,avg_ttl=0\r\n",
@@ -80,7 +80,7 @@ impl FakeCluster {
         self.state.group_named("g").unwrap().clone()
     }
 
-    fn facts(&self, address: Address) -> Facts {
+    fn facts(&self, address: Address) -> InstanceInfo {
         let facts = self.seen[&address].facts.as_deref();
         facts.unwrap().clone()
     }
@@ -115,7 +115,7 @@ impl FakeCluster {
             let Some(group) = self.engine.ready(id, &self.state, now) else {
                 continue;
             };
-            let scene = Scene {
+            let scene = PlannerInput {
                 group: &group,
                 sightings: &self.seen,
                 tally: &self.votes.of(1).tally(&group.vote_key(), self.state.electorate(), now),

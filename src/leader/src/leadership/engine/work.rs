@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cfgserver_failover::detection::AskError;
 use cfgserver_failover::planner::FailoverOptions;
 use cfgserver_model::defects::{self, Mutation};
-use cfgserver_model::{Address, Facts, GroupId, Instant, Times};
+use cfgserver_model::{Address, GroupId, InstanceInfo, Instant, Times};
 use cfgserver_state::{Command, State};
 
 use super::{HandOver, LeaderEngine};
@@ -63,7 +63,7 @@ impl<R> LeaderEngine<R> {
     }
 
     /// A visit to an instance that is no member is over: its INFO, or why there is none.
-    pub fn visited(&mut self, address: Address, result: Result<Facts, AskError>, now: Instant) {
+    pub fn visited(&mut self, address: Address, result: Result<InstanceInfo, AskError>, now: Instant) {
         self.work.visited(address, result, now);
     }
 

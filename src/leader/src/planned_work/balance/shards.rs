@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use cfgserver_failover::planner::Elsewhere;
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::{Address, ShardNumber};
 use cfgserver_redis_cluster::{ClusterScene, Purpose, successors};
 use cfgserver_state::Zones;

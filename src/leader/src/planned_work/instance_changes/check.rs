@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cfgserver_failover::detection::{AskError, AskErrorKind, databases};
-use cfgserver_failover::planner::Elsewhere;
+use cfgserver_failover::planner::FleetLookup;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::text::{count, data_size};
-use cfgserver_model::{Address, Facts, Group, Joining, RedisCluster, Role, ServerRelease, Sighting};
+use cfgserver_model::{Address, Group, InstanceInfo, Joining, RedisCluster, Role, ServerRelease, Sighting};
 use cfgserver_state::{NewMembers, State};
 
 use super::access::{Access, admission};
@@ -16,7 +16,7 @@ use super::follows;
 /// An instance that is to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewcomerInfo {
-    pub facts: Facts,
+    pub facts: InstanceInfo,
     /// Its `maxmemory`; 0 for no limit, or if that cannot be read.
     pub max_memory: u64,
     /// Its `min-replicas-to-write`; 0 for none, or if that cannot be read.
@@ -30,8 +30,8 @@ pub struct NewcomerInfo {
 }
 
 /// An instance without a password, and without settings that matter.
-impl From<Facts> for NewcomerInfo {
-    fn from(facts: Facts) -> Self {
+impl From<InstanceInfo> for NewcomerInfo {
+    fn from(facts: InstanceInfo) -> Self {
         Self {
             facts,
             max_memory: 0,
@@ -223,7 +223,7 @@ fn faults(
     if let Some(member) = group.members.keys().find(is_same) {
         faults.push(format!("it is the same instance as {member}"));
     }
-    if let Some(other) = Elsewhere::run_id(state, group.id, &facts.run_id) {
+    if let Some(other) = FleetLookup::run_id(state, group.id, &facts.run_id) {
         faults.push(format!("it is an instance of group {other}, under another address"));
     }
     if state.is_drained(address.ip) {
@@ -358,7 +358,7 @@ mod tests {
     fn data_is_discarded_only_in_a_process_that_can_be_recognised() {
         let mut facts = facts("new", Role::Primary);
         facts.run_id = RunId::substitute(6379, None);
-        let found = |facts: &Facts| NewcomerInfo::from(facts.clone());
+        let found = |facts: &InstanceInfo| NewcomerInfo::from(facts.clone());
         let refused = checked(&state(), found(&facts), true, &[]).unwrap_err();
         assert!(
             refused.lines[1].contains("no run id") && refused.with_keys.is_empty(),

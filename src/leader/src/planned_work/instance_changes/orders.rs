@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, Age, Facts, Role, RunId};
+use cfgserver_model::{Address, Age, InstanceInfo, Role, RunId};
 
 use super::VisitOrder;
 
@@ -21,7 +21,7 @@ pub enum StaleReads {
 
 impl StaleReads {
     /// The name of the setting.
-    pub const SETTING: &'static str = Facts::STALE_READS;
+    pub const SETTING: &'static str = InstanceInfo::STALE_READS;
 
     /// The value of the setting; the default if it cannot be read.
     pub fn of(value: Option<&str>) -> Self {
@@ -36,8 +36,8 @@ impl StaleReads {
 /// Nothing listens there: an instance that follows it stays a replica without a link, also after a restart.
 fn nowhere(before: StaleReads) -> Address {
     let host = match before {
-        StaleReads::Served => Facts::DETACHED_SERVED,
-        StaleReads::Refused => Facts::DETACHED_SILENT,
+        StaleReads::Served => InstanceInfo::DETACHED_SERVED,
+        StaleReads::Refused => InstanceInfo::DETACHED_SILENT,
     };
     Address {
         ip: IpAddr::V4(host),
@@ -56,15 +56,15 @@ impl VisitOrder {
 
     /// The value that [`StaleReads::SETTING`] gets before the orders; `None` if it stays as it is. One that joins again gets back
     /// what it had; others keep what their operators have set. The order that detaches an instance changes the setting itself.
-    pub fn stale_reads(&self, facts: &Facts) -> Option<&'static str> {
-        let served_before = || facts.primary_host.parse() == Ok::<Ipv4Addr, _>(Facts::DETACHED_SERVED);
+    pub fn stale_reads(&self, facts: &InstanceInfo) -> Option<&'static str> {
+        let served_before = || facts.primary_host.parse() == Ok::<Ipv4Addr, _>(InstanceInfo::DETACHED_SERVED);
         let joins_again = matches!(self, Self::Copy { .. }) && facts.is_detached();
         (joins_again && served_before()).then_some("yes")
     }
 
     /// The orders, one after the other, for an instance with this INFO, which had `before` when it was asked. Writes are held
     /// back before the last look at its keys, where Redis can do that (6.2).
-    pub fn orders(&self, facts: &Facts, before: StaleReads) -> Vec<Order> {
+    pub fn orders(&self, facts: &InstanceInfo, before: StaleReads) -> Vec<Order> {
         let (primary, leaves) = match self {
             Self::Look => return Vec::new(),
             Self::Copy { from, .. } => (*from, false),
@@ -101,7 +101,7 @@ mod tests {
             run_id: RunId::new("new"),
             from: ADDRESSES[0],
         };
-        let orders = |facts: &Facts| {
+        let orders = |facts: &InstanceInfo| {
             let orders = copy.orders(facts, StaleReads::Served);
             orders.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
         };
@@ -139,7 +139,7 @@ mod tests {
             detached.primary_host = followed.map(|address| address.ip.to_string()).unwrap_or_default();
             assert!(detached.is_detached());
             assert_eq!(copy.stale_reads(&detached), joined);
-            let silenced = followed.is_some_and(Facts::is_detached_from_reads);
+            let silenced = followed.is_some_and(InstanceInfo::is_detached_from_reads);
             assert_eq!(silenced, before == StaleReads::Served);
         }
     }

@@ -1,7 +1,7 @@
 //! Groups whose instances change, as `CFG CHANGES` shows them.
 
 use cfgserver_model::text::{are, data_size, part_of, span};
-use cfgserver_model::{Address, Age, Facts, Group, Membership, Revision, Role, Timestamp, is_default};
+use cfgserver_model::{Address, Age, Group, InstanceInfo, Membership, Revision, Role, Timestamp, is_default};
 use cfgserver_state::State;
 use serde::{Deserialize, Serialize};
 
@@ -106,7 +106,7 @@ impl MembersRow {
     }
 
     /// Adds an instance that joins. `facts` is its INFO, and `data` the size of what it copies.
-    pub(crate) fn add_copy(&mut self, facts: Option<&Facts>, data: u64) {
+    pub(crate) fn add_copy(&mut self, facts: Option<&InstanceInfo>, data: u64) {
         self.total_bytes += data;
         let Some(facts) = facts.filter(|facts| facts.role == Role::Replica) else {
             return;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_model::testing::{facts, member, seen_up};
 use cfgserver_model::{
-    Address, Facts, GroupId, GroupName, Instant, Lineage, Member, PlannedWork, PrimaryWish, ReplicaLine, Role,
+    Address, GroupId, GroupName, InstanceInfo, Instant, Lineage, Member, PlannedWork, PrimaryWish, ReplicaLine, Role,
     Sighting, Times, Timestamp, Verdict,
 };
 use cfgserver_state::{AppliedFile, Command, Entry, FleetChange, LEVEL, Outcome, PlannedWorkChange, State, apply};
@@ -105,7 +105,7 @@ impl Fleet {
         assert!(!matches!(applied.outcome, Outcome::Rejected(_)), "{applied:?}");
     }
 
-    fn change(&mut self, at: Address, change: impl FnOnce(&mut Facts)) {
+    fn change(&mut self, at: Address, change: impl FnOnce(&mut InstanceInfo)) {
         let seen = self.seen.values_mut().find_map(|seen| seen.get_mut(&at)).unwrap();
         let mut facts = seen.facts.as_deref().unwrap().clone();
         change(&mut facts);

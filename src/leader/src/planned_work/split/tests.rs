@@ -5,8 +5,8 @@ use cfgserver_model::pools::{Pool, PoolConfig, PoolName, PoolServer, ServerName,
 use cfgserver_model::ring::{CharSign, Distribution, KeyHash, Rules};
 use cfgserver_model::testing::{ADDRESSES, facts, member, seen_up};
 use cfgserver_model::{
-    Address, Facts, GroupId, GroupName, Instant, Joining, Lineage, Loaded, OwnSettings, PlannedWork, Role, RunId,
-    ServerRelease, Sighting, Times, Timestamp, Twin,
+    Address, GroupId, GroupName, InstanceInfo, Instant, Joining, Lineage, Loaded, OwnSettings, PlannedWork, Role,
+    RunId, ServerRelease, Sighting, Times, Timestamp, Twin,
 };
 use cfgserver_state::{
     Command, Entry, FleetChange, HalfData, LEVEL, MembersChange, NewMembers, Outcome, PlannedWorkChange, PoolChange,
@@ -213,7 +213,7 @@ impl Parted {
     }
 
     /// The steps after a visit to the former primary.
-    fn visited(&mut self, facts: Facts) -> Vec<PlannedStep> {
+    fn visited(&mut self, facts: InstanceInfo) -> Vec<PlannedStep> {
         self.watch.visited(FORMER, Ok(facts), Instant(self.now));
         self.look()
     }
@@ -224,7 +224,7 @@ impl Parted {
 }
 
 /// The former primary as it waits outside.
-fn put_aside() -> Facts {
+fn put_aside() -> InstanceInfo {
     let mut facts = facts("a", Role::Replica);
     (facts.primary, facts.primary_host, facts.primary_link_up) = (None, "127.0.0.1".to_owned(), false);
     facts.keys = 1_000;
@@ -276,7 +276,7 @@ fn no_group_parts_while_its_former_primary_could_not_follow_the_next_one() {
 /// Containers lose what CONFIG REWRITE wrote, and maybe their data, before late proxies follow.
 #[test]
 fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
-    let restarted = |change: fn(&mut Facts)| {
+    let restarted = |change: fn(&mut InstanceInfo)| {
         let mut facts = facts("restarted", Role::Primary);
         facts.lineage = Some(Lineage {
             replid: "fresh".into(),
@@ -285,7 +285,7 @@ fn a_former_primary_that_forgets_its_role_is_put_aside_again() {
         change(&mut facts);
         facts
     };
-    let is_detached = |facts: Facts| {
+    let is_detached = |facts: InstanceInfo| {
         let mut parted = Parted::new();
         assert!(!detaches(&parted.visited(put_aside())));
         let waiting = detaches(&parted.visited(facts.clone()));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use cfgserver_failover::planner::{Elsewhere, needs_upgrade};
+use cfgserver_failover::planner::{FleetLookup, needs_upgrade};
 use cfgserver_model::{Address, Drain, Group, GroupId, TakenPrimary};
 use cfgserver_redis_cluster::HostShards;
 use cfgserver_state::PlannedWorkChange;

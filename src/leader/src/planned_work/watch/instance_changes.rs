@@ -8,8 +8,8 @@
 use std::borrow::Cow;
 
 use cfgserver_failover::detection::AskError;
-use cfgserver_failover::planner::{self, Elsewhere};
-use cfgserver_model::{Facts, Membership, Role};
+use cfgserver_failover::planner::{self, FleetLookup};
+use cfgserver_model::{InstanceInfo, Membership, Role};
 use cfgserver_state::MembersChange;
 use outsiders::{has_more_than_primary, is_here};
 
@@ -42,7 +42,7 @@ const HOST_IS_BUSY: &str = "another copy of these hosts comes first (one per hos
 /// What one leadership knows of instances that are no members.
 #[derive(Debug, Default)]
 pub(super) struct Outsiders {
-    seen: BTreeMap<Address, (Result<Facts, AskError>, Instant)>,
+    seen: BTreeMap<Address, (Result<InstanceInfo, AskError>, Instant)>,
     visiting: BTreeMap<Address, Instant>,
     /// Instances that are being ordered to copy a member.
     ordered: BTreeSet<Address>,
@@ -82,7 +82,7 @@ type BusyHosts = BTreeMap<IpAddr, GroupId>;
 
 impl PlannedWatch {
     /// A visit is over: INFO of the instance, or why there is none.
-    pub fn visited(&mut self, address: Address, result: Result<Facts, AskError>, now: Instant) {
+    pub fn visited(&mut self, address: Address, result: Result<InstanceInfo, AskError>, now: Instant) {
         self.hurry_after_parting(address, now);
         let known = &mut self.outsiders;
         known.visiting.remove(&address);
@@ -250,7 +250,7 @@ impl PlannedWatch {
         fleet: &mut Fleet<'_>,
         of: Changing<'_>,
         address: Address,
-        facts: &Facts,
+        facts: &InstanceInfo,
         busy: &mut BusyHosts,
         row: &mut MembersRow,
     ) {
@@ -375,8 +375,9 @@ impl PlannedWatch {
         let mut sources: Vec<Address> = in_sync.map(|(address, _)| *address).collect();
         sources.extend(sources.is_empty().then_some(group.primary));
         // A copy from another region would cross the link between them.
-        sources
-            .sort_by_key(|source| Elsewhere::region(fleet.state, *source) != Elsewhere::region(fleet.state, address));
+        sources.sort_by_key(|source| {
+            FleetLookup::region(fleet.state, *source) != FleetLookup::region(fleet.state, address)
+        });
         let is_free = |address: &Address| busy.get(&address.ip).is_none_or(|owner| *owner == group.id);
         let from = sources.into_iter().find(is_free).filter(|_| is_free(&address));
         let Some(from) = from else {

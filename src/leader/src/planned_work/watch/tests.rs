@@ -3,7 +3,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cfgserver_model::testing::{ADDRESSES, facts, group, member, seen_up};
-use cfgserver_model::{Facts, PlannedWork, ReplicaLine, Role, RunId, ServerRelease, Timestamp};
+use cfgserver_model::{InstanceInfo, PlannedWork, ReplicaLine, Role, RunId, ServerRelease, Timestamp};
 use cfgserver_state::{Entry, LEVEL, NewDrain, Outcome, SwitchProof, apply};
 
 use super::*;
@@ -114,7 +114,7 @@ impl Drained {
         self.seen = BTreeMap::from([(primary, self.up(leads)), (replica, self.up(follows))]);
     }
 
-    fn up(&self, facts: Facts) -> Sighting {
+    fn up(&self, facts: InstanceInfo) -> Sighting {
         seen_up(facts, Instant(self.now))
     }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::access::{AnyVersion, Facts, Reason, Subject, merge};
+use crate::access::{AnyVersion, CommandSpec, Reason, Subject, merge};
 
 fn rules(line: &str) -> Vec<Rule> {
     let words: Vec<&str> = line.split_whitespace().collect();
@@ -124,7 +124,7 @@ fn may(line: &str, name: &str, categories: &[&'static str], words: &str) -> Resu
         _ => (&[], &[]),
     };
     user(line).check(&Subject {
-        command: Facts { name, categories },
+        command: CommandSpec { name, categories },
         argument: words.first(),
         channels,
         patterns,

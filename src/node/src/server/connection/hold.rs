@@ -7,7 +7,7 @@ use cfgserver_model::{Instant, Revision};
 
 use super::{Connection, Phase};
 use crate::board::Settled;
-use crate::server::Shared;
+use crate::server::ServerState;
 use crate::server::pause::Pause;
 
 /// Why the next request is not answered yet.
@@ -54,7 +54,7 @@ impl Connection {
 
 impl Hold {
     /// Resolves when the request should be tried again.
-    pub(super) async fn over(self, shared: &Shared) {
+    pub(super) async fn over(self, shared: &ServerState) {
         let deferral = match self {
             Self::Pause(pause) => return shared.pauses.over(pause, &shared.clock).await,
             Self::Deferral(deferral) => deferral,

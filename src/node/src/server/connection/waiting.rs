@@ -16,7 +16,7 @@ use tracing::info;
 use super::hold::Hold;
 use super::{Connection, DatedReply, PendingWrite, Phase, WriteStage};
 use crate::events::Subscription;
-use crate::server::Shared;
+use crate::server::ServerState;
 use crate::server::close_signal::CloseReason;
 use crate::server::input::Read;
 
@@ -205,7 +205,7 @@ async fn events(subscription: &mut Option<Subscription>, sends_events: bool) {
 }
 
 /// Resolves when a closing connection made no progress for too long: the client may have stopped reading.
-async fn close_timeout(shared: &Shared) {
+async fn close_timeout(shared: &ServerState) {
     let limit = if shared.tasks.stopping().is_cancelled() {
         DRAIN_LIMIT
     } else {
@@ -214,7 +214,7 @@ async fn close_timeout(shared: &Shared) {
     tokio::time::sleep(limit).await;
 }
 
-async fn resumed(hold: Option<Hold>, shared: &Shared) {
+async fn resumed(hold: Option<Hold>, shared: &ServerState) {
     match hold {
         Some(hold) => hold.over(shared).await,
         None => std::future::pending().await,

@@ -13,7 +13,7 @@ use super::ProxyFile;
 use super::servers::{Relation, Servers};
 
 /// A pool of a file: the positions of the file and of the pool.
-pub(super) type Place = (usize, usize);
+pub(super) type PoolPosition = (usize, usize);
 
 /// Pools that differ in more files than this keep one name, and are refused where they contradict each other.
 const SAME_NAMES_MAX: usize = 1_000;
@@ -22,7 +22,7 @@ const SAME_NAMES_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub(super) struct Sorted {
     /// The pools that are imported, with the names that they get.
-    pub(super) names: BTreeMap<Place, PoolName>,
+    pub(super) names: BTreeMap<PoolPosition, PoolName>,
     /// Former addresses of servers, which are not taken over.
     pub(super) old: BTreeSet<(PoolName, ServerName, Address)>,
     pub(super) notes: Vec<String>,
@@ -30,7 +30,7 @@ pub(super) struct Sorted {
 
 /// A pool as one file has it.
 struct Version<'f> {
-    place: Place,
+    place: PoolPosition,
     file: &'f str,
     line: usize,
     servers: BTreeMap<ServerName, Address>,
@@ -72,7 +72,7 @@ pub(super) fn sort(files: &[ProxyFile], known: &Servers<'_>) -> Sorted {
 }
 
 impl<'f> Version<'f> {
-    fn new(place: Place, file: &'f str, pool: &FilePool, known: &Servers<'_>) -> Self {
+    fn new(place: PoolPosition, file: &'f str, pool: &FilePool, known: &Servers<'_>) -> Self {
         let address = |server| known.addresses(server).ok()?.first().copied();
         let servers = pool
             .servers

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use cfgserver_agent::proxy_file::Server;
 use cfgserver_leader::fleet::Fleet;
 use cfgserver_model::pools::{PoolConfig, PoolName, ServerName};
-use cfgserver_model::{Address, Facts, GroupName, Role};
+use cfgserver_model::{Address, GroupName, InstanceInfo, Role};
 
 /// What is known besides the files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub struct Known {
 /// The reply of a server to `INFO`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Asked {
-    Seen(Box<Facts>),
+    Seen(Box<InstanceInfo>),
     /// It is there, and shows nothing; the reason.
     Refused(String),
 }
@@ -166,7 +166,7 @@ impl<'a> Servers<'a> {
 
     /// What an address is for a group that does not have it.
     fn beside(&self, group: &GroupName, address: Address) -> Relation {
-        let follows = |facts: &Facts| {
+        let follows = |facts: &InstanceInfo| {
             let primary = facts.primary.filter(|_| facts.role == Role::Replica);
             primary.is_some_and(|primary| self.instances(group).contains(&primary))
         };
@@ -178,12 +178,13 @@ impl<'a> Servers<'a> {
     }
 }
 
-fn relation((one, facts): (Address, &Facts), (other, others): (Address, &Facts)) -> Relation {
+fn relation((one, facts): (Address, &InstanceInfo), (other, others): (Address, &InstanceInfo)) -> Relation {
     let is_one_process = facts.run_id.is_drawn() && facts.run_id == others.run_id;
-    let follows = |replica: &Facts, primary: Address| replica.role == Role::Replica && replica.primary == Some(primary);
+    let follows =
+        |replica: &InstanceInfo, primary: Address| replica.role == Role::Replica && replica.primary == Some(primary);
     // A master that was filled from a backup of the other one shares its history, and is another server all the same.
     let is_copy = facts.role == Role::Replica || others.role == Role::Replica;
-    let replid = |facts: &Facts| facts.lineage.as_ref().map(|lineage| lineage.replid.clone());
+    let replid = |facts: &InstanceInfo| facts.lineage.as_ref().map(|lineage| lineage.replid.clone());
     let is_one_stream = is_copy && replid(facts).is_some() && replid(facts) == replid(others);
     if is_one_process || follows(facts, other) || follows(others, one) || is_one_stream {
         return Relation::OneGroup;

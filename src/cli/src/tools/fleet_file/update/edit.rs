@@ -1,6 +1,6 @@
 //! Changes values and lists of a TOML file, and keeps its comments and its spelling.
 
-use cfgserver_model::Place;
+use cfgserver_model::Endpoint;
 use toml_edit::{Array, ArrayOfTables, InlineTable, Item, RawString, Table, TableLike, Value};
 
 use super::super::table::option;
@@ -179,17 +179,17 @@ pub(super) enum Entry {
 }
 
 /// Gives a list of instances these places. New ones take the places of those that are gone.
-pub(super) fn set_places(item: &mut Item, places: &[Place]) {
+pub(super) fn set_places(item: &mut Item, places: &[Endpoint]) {
     let Some(list) = item.as_array_mut() else {
         // One text with commas.
         let texts: Vec<String> = places.iter().map(ToString::to_string).collect();
         return replace(item, texts.join(", ").into());
     };
-    let place = |value: &Value| value.as_str().and_then(|text| text.trim().parse::<Place>().ok());
-    let known: Vec<Option<Place>> = list.iter().map(place).collect();
+    let place = |value: &Value| value.as_str().and_then(|text| text.trim().parse::<Endpoint>().ok());
+    let known: Vec<Option<Endpoint>> = list.iter().map(place).collect();
     let mut new = places
         .iter()
-        .filter(|place| !known.contains(&Some(Place::clone(place))));
+        .filter(|place| !known.contains(&Some(Endpoint::clone(place))));
     let mut order = Vec::new();
     for (at, known) in known.iter().enumerate() {
         if known.as_ref().is_some_and(|known| places.contains(known)) {

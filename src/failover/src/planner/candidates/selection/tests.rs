@@ -3,9 +3,9 @@ use cfgserver_model::{Group, Lineage, ServerRelease, Sighting};
 use cfgserver_state::State;
 
 use super::*;
-use crate::planner::memory::LinkMemory;
+use crate::planner::state::LinkMemory;
 use crate::planner::testing::scene;
-use crate::planner::{Elsewhere, LinkFault};
+use crate::planner::{FleetLookup, LinkFault};
 
 const NOW: Instant = Instant(1_000_000);
 
@@ -15,16 +15,16 @@ fn reason(group: &Group, seen: Sighting, purpose: Purpose) -> Option<Unfit> {
 }
 
 fn unfit_among(group: &Group, sightings: &BTreeMap<Address, Sighting>, purpose: Purpose) -> Option<Unfit> {
-    unfit_with(group, sightings, &Memory::new(NOW), purpose)
+    unfit_with(group, sightings, &PlannerState::new(NOW), purpose)
 }
 
 fn unfit_with(
     group: &Group,
     sightings: &BTreeMap<Address, Sighting>,
-    memory: &Memory,
+    memory: &PlannerState,
     purpose: Purpose,
 ) -> Option<Unfit> {
-    let scene = Scene {
+    let scene = PlannerInput {
         group,
         sightings,
         ..scene()
@@ -40,7 +40,7 @@ fn healthy() -> (Group, Sighting) {
     (group, seen_up(facts("b", Role::Replica), NOW))
 }
 
-fn changed(change: impl Fn(&mut Facts)) -> Option<Unfit> {
+fn changed(change: impl Fn(&mut InstanceInfo)) -> Option<Unfit> {
     let (group, mut seen) = healthy();
     let mut facts = facts("b", Role::Replica);
     change(&mut facts);
@@ -80,15 +80,15 @@ fn each_filter_gives_its_reason() {
         None,
         "it keeps its data"
     );
-    let first_sync = |facts: &mut Facts| (facts.sync_in_progress, facts.keys) = (true, 0);
+    let first_sync = |facts: &mut InstanceInfo| (facts.sync_in_progress, facts.keys) = (true, 0);
     assert_eq!(changed(first_sync), Some(Unfit::Resyncing));
     assert_eq!(
         changed(|facts| facts.run_id = RunId::new("another")),
         Some(Unfit::Restarted)
     );
-    let receives = |facts: &mut Facts| (facts.replica_offset, facts.keys) = (1, 0);
+    let receives = |facts: &mut InstanceInfo| (facts.replica_offset, facts.keys) = (1, 0);
     assert_eq!(changed(receives), Some(Unfit::NothingReceived));
-    let lost = |facts: &mut Facts| (facts.keys, facts.lineage) = (0, None);
+    let lost = |facts: &mut InstanceInfo| (facts.keys, facts.lineage) = (0, None);
     assert_eq!(changed(lost), Some(Unfit::Empty));
     let cut_off = |ms: Age| changed(|facts| (facts.primary_link_up, facts.primary_link_down_ms) = (false, Some(ms)));
     assert_eq!(
@@ -119,19 +119,19 @@ fn of_replicas_without_an_offset_the_one_with_more_data_is_best() {
         }
     };
     let sightings = BTreeMap::from([(ADDRESSES[1], with("b", 4_390)), (ADDRESSES[2], with("c", 6_906))]);
-    let scene = Scene {
+    let scene = PlannerInput {
         group: &group,
         sightings: &sightings,
         ..scene()
     };
-    let chosen = select(&scene, &Memory::new(NOW), Purpose::Outage, NOW).chosen;
+    let chosen = select(&scene, &PlannerState::new(NOW), Purpose::Outage, NOW).chosen;
     assert_eq!(chosen, Some((ADDRESSES[2], RunId::new("c"))));
 }
 
 /// The primary is in one zone with the last of the addresses.
 struct Zoned;
 
-impl Elsewhere for Zoned {
+impl FleetLookup for Zoned {
     fn share_zone(&self, one: Address, other: Address) -> bool {
         one != ADDRESSES[1] && other != ADDRESSES[1]
     }
@@ -141,7 +141,7 @@ impl Elsewhere for Zoned {
 fn of_equally_good_replicas_the_one_in_the_zone_of_the_primary_is_best() {
     let (mut group, seen) = healthy();
     group.members.insert(ADDRESSES[2], member("c"));
-    let order = |elsewhere: &dyn Elsewhere, purpose: Purpose, [first, second]: [(u64, u32); 2]| {
+    let order = |elsewhere: &dyn FleetLookup, purpose: Purpose, [first, second]: [(u64, u32); 2]| {
         let with = |run_id: &str, (offset, priority): (u64, u32)| {
             let mut facts = facts(run_id, Role::Replica);
             (facts.replica_offset, facts.priority) = (offset, Some(priority));
@@ -151,13 +151,13 @@ fn of_equally_good_replicas_the_one_in_the_zone_of_the_primary_is_best() {
             }
         };
         let sightings = BTreeMap::from([(ADDRESSES[1], with("b", first)), (ADDRESSES[2], with("c", second))]);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             elsewhere,
             ..scene()
         };
-        let selection = select(&scene, &Memory::new(NOW), purpose, NOW);
+        let selection = select(&scene, &PlannerState::new(NOW), purpose, NOW);
         assert_eq!(
             selection.chosen.map(|(address, _)| address),
             selection.fit.first().copied()
@@ -194,7 +194,7 @@ fn a_replica_that_copied_a_stream_unknown_to_the_log_is_not_chosen() {
         let replid = replid.into();
         Some(Lineage { replid, replid2: None })
     };
-    let elsewhere = |facts: &mut Facts| facts.lineage = lineage("of another stream");
+    let elsewhere = |facts: &mut InstanceInfo| facts.lineage = lineage("of another stream");
     assert_eq!(changed(elsewhere), Some(Unfit::NeverInSync));
     let (mut group, mut seen) = healthy();
     group.members.get_mut(&ADDRESSES[1]).unwrap().lineage = lineage("its own");
@@ -245,7 +245,7 @@ fn a_connection_that_is_being_opened_does_not_count() {
     seen.link = LinkState::Disconnected;
     let sightings = BTreeMap::from([(ADDRESSES[1], seen)]);
     let unfit = |link: LinkMemory| {
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.links.insert(ADDRESSES[1], link);
         unfit_with(&group, &sightings, &memory, Purpose::Outage)
     };
@@ -267,7 +267,7 @@ fn a_refused_connection_counts_until_the_next_reply_of_the_replica() {
     let (group, mut seen) = healthy();
     let mut unfit = |heard_at: Instant| {
         seen.ok_reply_at = heard_at;
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         let refused = LinkMemory::Failed {
             at: Instant(NOW.0 - 500),
             fault: LinkFault::Refused,
@@ -281,7 +281,7 @@ fn a_refused_connection_counts_until_the_next_reply_of_the_replica() {
 }
 
 /// Long before the primary was lost, and not for too long.
-fn cut_off(replica: &mut Facts) {
+fn cut_off(replica: &mut InstanceInfo) {
     (replica.primary_link_up, replica.primary_link_down_ms) = (false, Some(60_000));
 }
 
@@ -314,7 +314,7 @@ fn a_copy_of_a_primary_that_has_written_nothing_is_complete() {
         let mut replica = facts("b", Role::Replica);
         replica.replica_offset = 0;
         cut_off(&mut replica);
-        let with = |facts: Facts| Sighting {
+        let with = |facts: InstanceInfo| Sighting {
             facts: Some(Arc::new(facts)),
             ..seen.clone()
         };
@@ -358,13 +358,13 @@ fn recorded_marks_and_quarantine_count() {
 /// After FLUSHALL the primary and the leader died: a replica must still be promoted.
 #[test]
 fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
-    let unfit = |written: Option<(u64, u64)>, change: &dyn Fn(&mut Group, &mut Facts)| {
+    let unfit = |written: Option<(u64, u64)>, change: &dyn Fn(&mut Group, &mut InstanceInfo)| {
         let (mut group, seen) = healthy();
         let mut replica = facts("b", Role::Replica);
         (replica.keys, replica.replica_offset) = (0, 160);
         cut_off(&mut replica);
         change(&mut group, &mut replica);
-        let with = |facts: Facts| Sighting {
+        let with = |facts: InstanceInfo| Sighting {
             facts: Some(Arc::new(facts)),
             ..seen.clone()
         };
@@ -376,7 +376,7 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
         }
         unfit_among(&group, &sightings, Purpose::Outage)
     };
-    let as_is = |_: &mut Group, _: &mut Facts| {};
+    let as_is = |_: &mut Group, _: &mut InstanceInfo| {};
     let empty = Some(Unfit::Empty);
     assert_eq!(
         unfit(Some((100, 10)), &as_is),
@@ -387,11 +387,11 @@ fn an_empty_replica_is_fit_if_clients_deleted_the_keys() {
     assert_eq!(unfit(Some((160, 10)), &as_is), empty, "at that offset, without keys");
     assert_eq!(unfit(Some((200, 10)), &as_is), empty, "there are newer keys");
     assert_eq!(unfit(None, &as_is), None, "this process had keys of this stream");
-    let never_had = |group: &mut Group, _: &mut Facts| {
+    let never_had = |group: &mut Group, _: &mut InstanceInfo| {
         group.members.get_mut(&ADDRESSES[1]).unwrap().non_empty = false;
     };
     assert_eq!(unfit(None, &never_had), empty, "it may not have got the first key");
-    let other_stream = |_: &mut Group, facts: &mut Facts| {
+    let other_stream = |_: &mut Group, facts: &mut InstanceInfo| {
         facts.lineage.as_mut().unwrap().replid = "of a primary that came back empty".into();
         facts.lineage.as_mut().unwrap().replid2 = Some("data".into());
     };
@@ -414,7 +414,7 @@ fn a_master_is_no_candidate_of_a_coordinated_failover() {
 #[test]
 fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     let (group, seen) = healthy();
-    let with = |facts: Facts| Sighting {
+    let with = |facts: InstanceInfo| Sighting {
         facts: Some(Arc::new(facts)),
         ..seen.clone()
     };
@@ -424,12 +424,12 @@ fn a_replica_that_cannot_load_the_data_needs_its_upgrade() {
     (replica.release, replica.primary_link_up) = (ServerRelease::redis("6.2.14"), false);
     (replica.replica_offset, replica.keys) = (1, 0);
     let sightings = BTreeMap::from([(ADDRESSES[0], with(primary)), (ADDRESSES[1], with(replica))]);
-    let scene = Scene {
+    let scene = PlannerInput {
         group: &group,
         sightings: &sightings,
         ..scene()
     };
-    let selection = select(&scene, &Memory::new(NOW), Purpose::Planned, NOW);
+    let selection = select(&scene, &PlannerState::new(NOW), Purpose::Planned, NOW);
     assert_eq!(
         selection.unfit[&ADDRESSES[1]].to_string(),
         "runs Redis 6.2.14, which cannot load the data of 7.0.15: its upgrade cures that"
@@ -455,12 +455,12 @@ fn the_newest_release_is_promoted_last() {
             (ADDRESSES[1], with("b", Role::Replica, "7.0.15", 100)),
             (ADDRESSES[2], with("c", Role::Replica, "6.2.14", older_has)),
         ]);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             ..scene()
         };
-        let chosen = select(&scene, &Memory::new(NOW), purpose, NOW).chosen;
+        let chosen = select(&scene, &PlannerState::new(NOW), purpose, NOW).chosen;
         chosen.map(|(address, _)| address)
     };
     assert_eq!(chosen(Purpose::Coordinated, 99), Some(ADDRESSES[2]));

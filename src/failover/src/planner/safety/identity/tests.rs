@@ -14,7 +14,7 @@ fn lineage(replid: &str) -> Option<Lineage> {
     })
 }
 
-fn why(address: Address, facts: &Facts) -> Option<String> {
+fn why(address: Address, facts: &InstanceInfo) -> Option<String> {
     evidence(&group(), &OtherGroup, address, &member("b"), facts).map(|why| why.to_string())
 }
 

@@ -9,11 +9,11 @@ use crate::planner::testing::scene;
 const NOW: Instant = Instant(1_000_000);
 
 /// Whether the replica has more than a primary that came back with its snapshot, which ends at offset 50.
-fn more(change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
+fn more(change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
     more_in(group(), change)
 }
 
-fn more_in(mut group: Group, change: impl FnOnce(&mut Facts, &mut Facts, &mut Member)) -> bool {
+fn more_in(mut group: Group, change: impl FnOnce(&mut InstanceInfo, &mut InstanceInfo, &mut Member)) -> bool {
     let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
     (primary.primary_offset, primary.second_offset) = (50, 51);
     primary.lineage = Some(Lineage {
@@ -24,12 +24,12 @@ fn more_in(mut group: Group, change: impl FnOnce(&mut Facts, &mut Facts, &mut Me
     let mut known = member("b");
     change(&mut primary, &mut replica, &mut known);
     group.members.insert(ADDRESSES[1], known.clone());
-    let scene = Scene {
+    let scene = PlannerInput {
         group: &group,
         sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, NOW))]),
         ..scene()
     };
-    let mut memory = Memory::new(NOW);
+    let mut memory = PlannerState::new(NOW);
     memory.observe(&scene, NOW);
     let (address, member, facts) = (ADDRESSES[1], &known, &replica);
     check(
@@ -52,12 +52,12 @@ fn a_replica_that_replies_again_is_waited_for() {
             verdict,
             ..seen_up(replica.clone(), NOW)
         };
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary.clone(), NOW)), (ADDRESSES[1], seen)]),
             ..scene()
         };
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.observe(&scene, NOW);
         is_undecided(&mut PlanBuilder::new(&scene, &memory, NOW))
     };
@@ -66,7 +66,7 @@ fn a_replica_that_replies_again_is_waited_for() {
 }
 
 /// Whether an emptied primary stays off the record, `after_ms` after it was noticed.
-fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut Facts)) -> bool {
+fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut InstanceInfo)) -> bool {
     let mut group = group();
     group.members.insert(ADDRESSES[1], member("b"));
     let (mut primary, mut replica) = (facts("restarted", Role::Primary), facts("b", Role::Replica));
@@ -78,22 +78,22 @@ fn is_awaited(verdict: Verdict, after_ms: Age, change: impl FnOnce(&mut Facts)) 
     if verdict.is_down() {
         (replica.verdict, replica.link) = (verdict, LinkState::Disconnected);
     }
-    let scene = Scene {
+    let scene = PlannerInput {
         group: &group,
         sightings: &BTreeMap::from([(ADDRESSES[0], seen_up(primary, now)), (ADDRESSES[1], replica)]),
         ..scene()
     };
-    let mut memory = Memory::new(Instant(0));
+    let mut memory = PlannerState::new(Instant(0));
     memory.observe(&scene, NOW);
     is_undecided(&mut PlanBuilder::new(&scene, &memory, now))
 }
 
 #[test]
 fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
-    let later = Memory::back_within_ms(&group());
-    let loading = |facts: &mut Facts| (facts.loading, facts.keys) = (true, 0);
+    let later = PlannerState::back_within_ms(&group());
+    let loading = |facts: &mut InstanceInfo| (facts.loading, facts.keys) = (true, 0);
     assert!(is_awaited(Verdict::Up, later, loading), "it has much to load");
-    let restarted = |facts: &mut Facts| facts.run_id = RunId::new("b, restarted");
+    let restarted = |facts: &mut InstanceInfo| facts.run_id = RunId::new("b, restarted");
     assert!(is_awaited(Verdict::Up, 1_000, restarted));
     let away = Verdict::Down { since: NOW };
     assert!(is_awaited(away, 1_000, |_| {}));
@@ -103,13 +103,13 @@ fn an_emptied_primary_waits_for_a_replica_that_may_have_the_data() {
     };
     assert!(!is_awaited(long_gone, 1_000, |_| {}));
     assert!(!is_awaited(away, 1_000, |facts| facts.keys = 0));
-    let copies = |facts: &mut Facts| (facts.keys, facts.sync_in_progress) = (0, true);
+    let copies = |facts: &mut InstanceInfo| (facts.keys, facts.sync_in_progress) = (0, true);
     assert!(!is_awaited(Verdict::Up, 1_000, copies));
 }
 
 #[test]
 fn an_emptied_primary_is_replaced_by_an_old_copy_and_not_by_a_replica_that_has_nothing() {
-    let replaces = |change: fn(&mut Facts, &mut Member)| {
+    let replaces = |change: fn(&mut InstanceInfo, &mut Member)| {
         more(|primary, replica, known| {
             (primary.keys, primary.primary_offset, primary.second_offset) = (0, 0, 0);
             primary.lineage.as_mut().unwrap().replid2 = None;
@@ -137,7 +137,7 @@ fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
         "it has copied the primary already"
     );
     assert!(
-        more(|_, replica, _| replica.replica_offset = Facts::NO_OFFSET),
+        more(|_, replica, _| replica.replica_offset = InstanceInfo::NO_OFFSET),
         "a new copy has begun, and the old one is still there"
     );
     assert!(
@@ -149,7 +149,7 @@ fn the_end_of_the_snapshot_is_compared_with_the_offset_of_the_replica() {
 /// An instance saves each copy that it gets, also that of a group without keys. After a power cut that is its last snapshot.
 #[test]
 fn a_primary_that_came_back_with_a_snapshot_without_keys_is_compared_too() {
-    let without_keys = |primary: &mut Facts| (primary.keys, primary.loaded) = (0, Loaded::Snapshot(0));
+    let without_keys = |primary: &mut InstanceInfo| (primary.keys, primary.loaded) = (0, Loaded::Snapshot(0));
     assert!(more(|primary, _, _| without_keys(primary)));
     assert!(
         !more(|primary, replica, _| {
@@ -163,7 +163,7 @@ fn a_primary_that_came_back_with_a_snapshot_without_keys_is_compared_too() {
 /// After a power cut, clients write to the primary before its replica is back.
 #[test]
 fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
-    let restarted = |loaded, change: fn(&mut Facts, &mut Facts)| {
+    let restarted = |loaded, change: fn(&mut InstanceInfo, &mut InstanceInfo)| {
         more(|primary, replica, known| {
             primary.lineage.as_mut().unwrap().replid2 = None;
             (primary.second_offset, primary.loaded, primary.keys) = (0, loaded, 70);
@@ -182,15 +182,16 @@ fn a_primary_that_began_without_data_has_only_what_clients_wrote_since() {
             (101, 6)),
         "more than it would get back"
     );
-    let other = |_: &mut Facts, replica: &mut Facts| replica.lineage.as_mut().unwrap().replid = "fresh".into();
+    let other =
+        |_: &mut InstanceInfo, replica: &mut InstanceInfo| replica.lineage.as_mut().unwrap().replid = "fresh".into();
     assert!(
         !restarted(Loaded::Snapshot(0), other),
         "it has copied the primary already"
     );
-    let from_log = |_: &mut Facts, replica: &mut Facts| {
+    let from_log = |_: &mut InstanceInfo, replica: &mut InstanceInfo| {
         replica.lineage.as_mut().unwrap().replid = "drawn at its start".into();
         (replica.primary_link_up, replica.primary_link_down_ms) = (false, None);
-        replica.replica_offset = Facts::NO_OFFSET;
+        replica.replica_offset = InstanceInfo::NO_OFFSET;
     };
     assert!(restarted(Loaded::Snapshot(0), from_log), "it has an append-only file");
     assert!(
@@ -258,7 +259,7 @@ fn writes_to_a_replica_that_was_promoted_by_hand_count_if_it_has_all_that_the_pr
 /// Redis before 7.0, and every one that has loaded an append-only file.
 #[test]
 fn without_an_offset_only_clearly_fewer_keys_count() {
-    let fewer = |keys: u64, change: fn(&mut Facts, &mut Member)| {
+    let fewer = |keys: u64, change: fn(&mut InstanceInfo, &mut Member)| {
         more(|primary, replica, known| {
             (primary.keys, primary.second_offset) = (keys, 0);
             primary.lineage.as_mut().unwrap().replid2 = None;
@@ -267,7 +268,7 @@ fn without_an_offset_only_clearly_fewer_keys_count() {
     };
     assert!(fewer(74, |_, _| {}));
     assert!(!fewer(75, |_, _| {}));
-    let volatile = |replica: &mut Facts, _: &mut Member| {
+    let volatile = |replica: &mut InstanceInfo, _: &mut Member| {
         (replica.volatile_keys, replica.primary_link_down_ms) = (90, Some(60_000));
     };
     assert!(!fewer(10, volatile), "they may have expired");

@@ -13,9 +13,9 @@ const NOW: Timestamp = Timestamp(10_000_000);
 /// A master that answers at the address of a replica, and shares no history with the group, which has 10 keys.
 struct Found {
     member: Member,
-    facts: Facts,
+    facts: InstanceInfo,
     switches: Vec<Switch>,
-    primary: Facts,
+    primary: InstanceInfo,
     histories: Vec<Arc<str>>,
     /// The group is from a backup.
     is_restored: bool,
@@ -69,7 +69,7 @@ impl Found {
         group.unproven = self.is_restored;
         let seen = [(PRIMARY, self.primary.clone()), (MEMBER, self.facts.clone())];
         let seen = seen.map(|(address, facts)| (address, seen_up(facts, Instant(1))));
-        let mut scene = Scene {
+        let mut scene = PlannerInput {
             group: &group,
             sightings: &BTreeMap::from(seen),
             ..scene()
@@ -227,7 +227,7 @@ fn a_former_primary_that_has_followed_and_restarts_empty_is_ours_with_its_first_
 
 #[test]
 fn a_replica_that_gets_other_data_by_a_host_name_is_a_stranger() {
-    let named = |change: fn(&mut Facts)| {
+    let named = |change: fn(&mut InstanceInfo)| {
         Found::new(Loaded::Unknown).with(|found| {
             found.facts = facts("b", Role::Replica);
             (found.facts.primary, found.facts.primary_host) = (None, "elsewhere".to_owned());

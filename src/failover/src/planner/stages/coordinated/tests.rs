@@ -3,8 +3,8 @@ use cfgserver_model::{FailoverKind, Verdict};
 use cfgserver_state::Command;
 
 use super::*;
-use crate::planner::memory::{LinkMemory, Memory};
 use crate::planner::stages::promote::tests::{CANDIDATE, Case, NOW, PRIMARY};
+use crate::planner::state::{LinkMemory, PlannerState};
 use crate::planner::testing::scene;
 
 const SOON: Instant = Instant(NOW.0 + 10);
@@ -24,21 +24,21 @@ fn case() -> Case {
 }
 
 /// Sets the last INFO on the connection of the old primary.
-fn primary_reports(case: &mut Case, at: Instant, change: impl FnOnce(&mut Facts)) {
+fn primary_reports(case: &mut Case, at: Instant, change: impl FnOnce(&mut InstanceInfo)) {
     let mut reported = facts("a", Role::Primary);
     change(&mut reported);
     case.link(PRIMARY, Arc::new(reported), at);
 }
 
-fn stepped_down(written: u64) -> impl FnOnce(&mut Facts) {
+fn stepped_down(written: u64) -> impl FnOnce(&mut InstanceInfo) {
     move |reported| {
         reported.role = Role::Replica;
-        (reported.primary_host, reported.primary_port) = (Facts::NO_PRIMARY.to_owned(), 0);
+        (reported.primary_host, reported.primary_port) = (InstanceInfo::NO_PRIMARY.to_owned(), 0);
         reported.primary_offset = written;
     }
 }
 
-fn last_order(case: &mut Case, order: Order, answer: Result<Option<Arc<Facts>>, OrderFault>) {
+fn last_order(case: &mut Case, order: Order, answer: Result<Option<Arc<InstanceInfo>>, OrderFault>) {
     let ended = OrderMemory {
         order,
         at: NOW,
@@ -138,11 +138,11 @@ fn a_new_leader_assumes_a_pause_in_a_coordinated_failover() {
     for (kind, paused) in [(FailoverKind::Coordinated, true), (FailoverKind::Operator, false)] {
         let mut group = case.group.clone();
         group.failover.as_mut().unwrap().kind = kind;
-        let scene = crate::planner::Scene {
+        let scene = crate::planner::PlannerInput {
             group: &group,
             ..scene()
         };
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.observe(&scene, NOW);
         assert_eq!(memory.paused.is_some_and(|paused| paused.address == PRIMARY), paused);
     }
@@ -324,7 +324,7 @@ fn the_pause_began_with_its_first_order() {
         run_id: RunId::new("a"),
         order: PAUSE,
     };
-    let scene = crate::planner::Scene {
+    let scene = crate::planner::PlannerInput {
         group: &case.group,
         ..scene()
     };

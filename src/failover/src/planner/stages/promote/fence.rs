@@ -7,8 +7,8 @@ use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::{Address, Age, Failover, FailoverKind, Instant, Role, RunId};
 
 use super::RETRY_MS;
-use crate::planner::memory::Attempt;
 use crate::planner::plan_builder::{LinkView, OrderView, PlanBuilder};
+use crate::planner::state::Attempt;
 use crate::planner::{Action, Order, OrderFault};
 
 /// Duration of a pause of writes: longer than the fence and the orders after it take, and short enough that a pause

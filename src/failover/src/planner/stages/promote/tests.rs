@@ -6,9 +6,9 @@ use cfgserver_model::{Group, LinkState, RunId, Sighting, Stage, Timestamp};
 use super::fence::{EQUAL_OFFSETS_MS, EQUAL_OFFSETS_OUTAGE_MS, PAUSE_MS};
 use super::*;
 use crate::detection::Tally;
-use crate::planner::memory::{LinkMemory, Memory, Paused};
+use crate::planner::state::{LinkMemory, Paused, PlannerState};
 use crate::planner::testing::{OtherGroup, scene};
-use crate::planner::{self, LinkFault, Scene};
+use crate::planner::{self, LinkFault, PlannerInput};
 
 pub(crate) const NOW: Instant = Instant(1_000_000);
 pub(crate) const PRIMARY: Address = ADDRESSES[0];
@@ -19,7 +19,7 @@ pub(crate) struct Case {
     pub(crate) group: Group,
     sightings: BTreeMap<Address, Sighting>,
     tally: Tally,
-    pub(crate) memory: Memory,
+    pub(crate) memory: PlannerState,
 }
 
 impl Case {
@@ -39,7 +39,7 @@ impl Case {
             twin: None,
             stage: Stage::Promote,
         });
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(Attempt {
             epoch: 1,
             promoting: true,
@@ -67,7 +67,7 @@ impl Case {
         case
     }
 
-    pub(crate) fn sees(&mut self, address: Address, verdict: Verdict, facts: Facts) {
+    pub(crate) fn sees(&mut self, address: Address, verdict: Verdict, facts: InstanceInfo) {
         let sighting = Sighting {
             verdict,
             link: LinkState::Connected,
@@ -78,7 +78,7 @@ impl Case {
         self.sightings.insert(address, sighting);
     }
 
-    pub(crate) fn answer(&mut self, address: Address, run_id: &str, order: Order, facts: Facts) {
+    pub(crate) fn answer(&mut self, address: Address, run_id: &str, order: Order, facts: InstanceInfo) {
         let facts = Arc::new(facts);
         let run_id = RunId::new(run_id);
         assert_eq!(facts.run_id, run_id);
@@ -92,7 +92,7 @@ impl Case {
         self.link(address, facts, NOW);
     }
 
-    pub(crate) fn link(&mut self, address: Address, facts: Arc<Facts>, facts_at: Instant) {
+    pub(crate) fn link(&mut self, address: Address, facts: Arc<InstanceInfo>, facts_at: Instant) {
         let open = LinkMemory::Open {
             facts,
             facts_at,
@@ -113,7 +113,7 @@ impl Case {
     }
 
     pub(crate) fn plan_at(&self, now: Instant) -> Vec<Action> {
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &self.group,
             sightings: &self.sightings,
             tally: &self.tally,
@@ -147,7 +147,7 @@ impl Case {
     }
 
     /// Sets the reply to the order to pause writes.
-    fn pause_is(&mut self, answer: Option<Result<Option<Arc<Facts>>, OrderFault>>) {
+    fn pause_is(&mut self, answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFault>>) {
         self.memory.paused.as_mut().unwrap().offset = None;
         self.memory.orders.get_mut(&PRIMARY).unwrap().answer = answer;
     }
@@ -360,8 +360,8 @@ fn a_candidate_with_an_outstanding_order_is_not_promoted_yet() {
 /// back.
 #[test]
 fn outdated_info_on_the_connection_of_the_candidate_is_read_again() {
-    let others: fn(&mut Facts) = |before| before.lineage.as_mut().unwrap().replid = "other".into();
-    let loading: fn(&mut Facts) = |before| before.loading = true;
+    let others: fn(&mut InstanceInfo) = |before| before.lineage.as_mut().unwrap().replid = "other".into();
+    let loading: fn(&mut InstanceInfo) = |before| before.loading = true;
     for change in [others, loading] {
         let mut case = Case::new();
         let mut before = facts("b", Role::Replica);

@@ -5,9 +5,9 @@ use cfgserver_model::{FailoverKind, Group, LinkState, RunId, ServerRelease, Sigh
 use cfgserver_state::State;
 
 use super::*;
-use crate::planner::memory::{Attempt, LinkMemory, Memory, OrderMemory};
+use crate::planner::state::{Attempt, LinkMemory, OrderMemory, PlannerState};
 use crate::planner::testing::scene;
-use crate::planner::{self, Action, Elsewhere, Scene};
+use crate::planner::{self, Action, FleetLookup, PlannerInput};
 
 const NOW: Instant = Instant(1_000_000);
 const ATTEMPT: Attempt = Attempt {
@@ -31,7 +31,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<
     let old_primary: Address = "10.0.0.9:6379".parse().unwrap();
     let mut group = group();
     group.config.parallel_syncs = 1;
-    let mut memory = Memory::new(NOW);
+    let mut memory = PlannerState::new(NOW);
     let mut sightings = BTreeMap::new();
     for (address, run_id) in [(primary, "a"), (first, "b"), (second, "c")] {
         let role = if address == primary {
@@ -85,7 +85,7 @@ fn ordered_beside(second_is: ReconfStep, fault: OrderFault, waited: Age) -> Vec<
         answer: Some(Err(fault)),
     };
     memory.orders.insert(first, order);
-    let scene = Scene {
+    let scene = PlannerInput {
         group: &group,
         sightings: &sightings,
         ..scene()
@@ -123,7 +123,7 @@ fn an_order_that_was_not_sent_keeps_no_slot() {
 }
 
 /// The next step of a replica, `waited` after the switch.
-fn step_of(group: &Group, elsewhere: &dyn Elsewhere, replica: Seen<'_>, waited: Age) -> ReconfStep {
+fn step_of(group: &Group, elsewhere: &dyn FleetLookup, replica: Seen<'_>, waited: Age) -> ReconfStep {
     let primary = ADDRESSES[0];
     let with = |run_id, (role, version, follows): (Role, &str, Option<Address>)| {
         let mut facts = facts(run_id, role);
@@ -145,7 +145,7 @@ fn step_of(group: &Group, elsewhere: &dyn Elsewhere, replica: Seen<'_>, waited: 
             with("c", (Role::Replica, replica.version, Some(replica.follows))),
         ),
     ]);
-    let mut memory = Memory::new(NOW);
+    let mut memory = PlannerState::new(NOW);
     memory.attempt = Some(ATTEMPT);
     let order = OrderMemory {
         order: Order::Follow {
@@ -160,7 +160,7 @@ fn step_of(group: &Group, elsewhere: &dyn Elsewhere, replica: Seen<'_>, waited: 
     memory
         .orders
         .extend(replica.is_ordered.then_some((replica.address, order)));
-    let scene = Scene {
+    let scene = PlannerInput {
         group,
         sightings: &sightings,
         elsewhere,
@@ -207,7 +207,7 @@ fn a_replica_that_needs_its_upgrade_does_not_keep_the_failover_open() {
 /// The primary in one region, the others in another.
 struct Regions;
 
-impl Elsewhere for Regions {
+impl FleetLookup for Regions {
     fn region(&self, address: Address) -> &str {
         if address == ADDRESSES[0] { "east" } else { "west" }
     }
@@ -260,9 +260,9 @@ fn a_failover_does_not_stay_open_for_a_member_that_alone_has_keys() {
             cfgserver_model::testing::seen_up(facts, NOW.plus(waited))
         };
         let sightings = BTreeMap::from([(primary, seen("a", primary_keys)), (former, seen("b", 1))]);
-        let mut memory = Memory::new(NOW);
+        let mut memory = PlannerState::new(NOW);
         memory.attempt = Some(ATTEMPT);
-        let scene = Scene {
+        let scene = PlannerInput {
             group: &group,
             sightings: &sightings,
             ..scene()

@@ -7,7 +7,7 @@ use cfgserver_state::HalfData;
 use super::*;
 
 impl Outsiders {
-    pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<Facts, AskError>> {
+    pub(super) fn fresh(&self, address: Address, now: Instant) -> Option<&Result<InstanceInfo, AskError>> {
         let (seen, at) = self.seen.get(&address)?;
         (now.since(*at) <= SEEN_MS_MAX).then_some(seen)
     }
@@ -73,7 +73,7 @@ pub(super) fn has_more_than_primary(
     of: Changing<'_>,
     joining: &Joining,
     address: Address,
-    facts: &Facts,
+    facts: &InstanceInfo,
 ) -> Option<String> {
     let (group, primary) = (of.group, of.group.primary);
     let known = of.seen.get(&primary).and_then(|sighting| sighting.facts.as_ref())?;

@@ -16,7 +16,7 @@ struct Moving {
     now: u64,
 }
 
-fn follows(run_id: &str, primary: Address) -> Facts {
+fn follows(run_id: &str, primary: Address) -> InstanceInfo {
     let mut facts = facts(run_id, Role::Replica);
     facts.primary = Some(primary);
     facts
@@ -84,7 +84,7 @@ impl Moving {
     }
 
     /// What a probe sees of a member.
-    fn sees(&mut self, address: Address, facts: Facts) {
+    fn sees(&mut self, address: Address, facts: InstanceInfo) {
         self.seen.insert(address, seen_up(facts, Instant(self.now)));
     }
 
@@ -97,7 +97,7 @@ impl Moving {
     }
 
     /// The next steps after a visit with this result.
-    fn visited(&mut self, address: Address, facts: Facts) -> Vec<PlannedStep> {
+    fn visited(&mut self, address: Address, facts: InstanceInfo) -> Vec<PlannedStep> {
         self.watch.visited(address, Ok(facts), Instant(self.now));
         self.look()
     }

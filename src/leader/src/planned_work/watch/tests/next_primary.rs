@@ -6,7 +6,7 @@ use super::*;
 use crate::planned_work::InstanceSettings;
 
 /// What speaks against a drain of the primary's host, if its replica differs so.
-fn against(replica: fn(&mut Facts), users: [Option<&str>; 2]) -> Vec<(ObstacleKind, String)> {
+fn against(replica: fn(&mut InstanceInfo), users: [Option<&str>; 2]) -> Vec<(ObstacleKind, String)> {
     let mut drained = Drained::new();
     let mut follows = facts("b", Role::Replica);
     follows.primary = Some(HERE);

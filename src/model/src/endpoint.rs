@@ -1,4 +1,4 @@
-//! The place of an instance, as clients get it.
+//! The address or host name of an instance, as clients get it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,16 +14,16 @@ pub enum Naming {
     Names,
 }
 
-/// The place of an instance as clients get it: its host name if it has one and names are used, else its address. Two
-/// places with the same host name are equal, also if the instance has moved.
+/// The endpoint of an instance as clients get it: its host name if it has one and names are used, else its address. Two
+/// endpoints with the same host name are equal, also if the instance has moved.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct Endpoint {
     pub address: Address,
     /// The host name that clients get instead of the IP address.
     pub host: Option<HostName>,
 }
 
-impl Place {
+impl Endpoint {
     /// A host name that is not resolved yet.
     pub fn named(host: HostName, port: u16) -> Self {
         let address = Address::unresolved(host.as_str(), port);
@@ -53,14 +53,14 @@ impl Place {
     }
 }
 
-impl From<Address> for Place {
+impl From<Address> for Endpoint {
     fn from(address: Address) -> Self {
         Self { address, host: None }
     }
 }
 
 /// `ip:port` or `name:port`, as operators write an instance. The address of a name is [unresolved](Address::unresolved).
-impl FromStr for Place {
+impl FromStr for Endpoint {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
@@ -75,7 +75,7 @@ impl FromStr for Place {
 }
 
 /// Equal if clients get the same text.
-impl PartialEq for Place {
+impl PartialEq for Endpoint {
     fn eq(&self, other: &Self) -> bool {
         match (&self.host, &other.host) {
             (None, None) => self.address == other.address,
@@ -84,10 +84,10 @@ impl PartialEq for Place {
     }
 }
 
-impl Eq for Place {}
+impl Eq for Endpoint {}
 
 /// `host:port`, an IPv6 address in brackets.
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.host {
             Some(host) => write!(f, "{host}:{}", self.address.port),
@@ -103,20 +103,20 @@ mod tests {
 
     #[test]
     fn an_instance_is_written_by_address_or_by_name() {
-        let place = |text: &str| text.parse::<Place>().unwrap();
+        let place = |text: &str| text.parse::<Endpoint>().unwrap();
         assert_eq!(place("[fd00::1]:6379").address, "[fd00::1]:6379".parse().unwrap());
         assert_eq!(place("Redis-0.svc:6379").to_string(), "redis-0.svc:6379");
         assert!(place("a:1").address.is_unresolved());
         assert_eq!(place("a:1").address, place("A:1").address);
         assert_ne!(place("a:1").address, place("b:1").address);
         for text in ["a", "a:", "a:0", "a:70000", "10.0.0:1", "fd00::1:6379", "user@a:1"] {
-            assert!(text.parse::<Place>().is_err(), "{text}");
+            assert!(text.parse::<Endpoint>().is_err(), "{text}");
         }
     }
 
     #[test]
     fn places_are_equal_when_clients_get_the_same_text() {
-        let at = |ip: &str, host: Option<&str>| Place {
+        let at = |ip: &str, host: Option<&str>| Endpoint {
             address: Address::parse(ip, "6379").unwrap(),
             host: host.map(|host| HostName::new(host).unwrap()),
         };

@@ -9,7 +9,7 @@ use crate::planner::testing::scene;
 #[test]
 fn an_order_that_was_not_sent_does_not_hide_an_earlier_one_that_was() {
     let now = Instant(1);
-    let mut memory = Memory::new(now);
+    let mut memory = PlannerState::new(now);
     memory.attempt = Some(Attempt {
         epoch: 1,
         promoting: true,
@@ -19,8 +19,8 @@ fn an_order_that_was_not_sent_does_not_hide_an_earlier_one_that_was() {
         sent_before: false,
     });
     let run_id = RunId::new("b");
-    let sent = |memory: &Memory| memory.attempt.unwrap().promote_sent;
-    let give = |memory: &mut Memory, fault| {
+    let sent = |memory: &PlannerState| memory.attempt.unwrap().promote_sent;
+    let give = |memory: &mut PlannerState, fault| {
         memory.ordered(ADDRESSES[1], &run_id, &Order::Promote, now);
         memory.answered(ADDRESSES[1], Err(fault), now);
     };
@@ -34,7 +34,7 @@ fn an_order_that_was_not_sent_does_not_hide_an_earlier_one_that_was() {
 /// The deadline of a coordinated failover counts from the pause.
 #[test]
 fn a_late_answer_to_an_unpause_does_not_hide_the_pause_of_another_primary() {
-    let mut memory = Memory::new(Instant(1));
+    let mut memory = PlannerState::new(Instant(1));
     let run_id = RunId::new("a");
     memory.ordered(ADDRESSES[1], &run_id, &Order::Unpause, Instant(1));
     memory.ordered(ADDRESSES[0], &run_id, &Order::Pause { ms: 3_000 }, Instant(2));
@@ -46,7 +46,7 @@ fn a_late_answer_to_an_unpause_does_not_hide_the_pause_of_another_primary() {
 #[test]
 fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
     let seen = BTreeMap::from([(ADDRESSES[0], seen_up(facts("a", Role::Primary), Instant(1)))]);
-    let scene = Scene {
+    let scene = PlannerInput {
         sightings: &seen,
         ..scene()
     };
@@ -56,10 +56,28 @@ fn a_primary_that_lost_its_data_is_noticed_on_its_order_connection() {
         replid: "fresh".into(),
         replid2: None,
     });
-    let mut memory = Memory::new(Instant(0));
+    let mut memory = PlannerState::new(Instant(0));
     memory.observe(&scene, Instant(1));
     assert_eq!(memory.emptied_at(), None);
     memory.link_opened(ADDRESSES[0], Ok(emptied), Instant(2));
     memory.observe(&scene, Instant(2));
     assert_eq!(memory.emptied_at(), Some(Instant(2)));
+}
+
+/// Two KeyDB servers may follow each other: INFO on an order connection must not make the recorded primary an
+/// outage.
+#[test]
+fn an_active_replica_that_is_the_recorded_primary_was_not_demoted() {
+    let demoted = |takes_writes| {
+        let mut memory = PlannerState::new(Instant(0));
+        let read = InstanceInfo {
+            takes_writes,
+            ..facts("a", Role::Replica)
+        };
+        memory.link_opened(ADDRESSES[0], Ok(read), Instant(1));
+        memory.observe(&scene(), Instant(1));
+        memory.demoted.is_some()
+    };
+    assert!(!demoted(true));
+    assert!(demoted(false));
 }

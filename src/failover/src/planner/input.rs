@@ -3,29 +3,29 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cfgserver_model::{Address, Age, Facts, Group, Instant, LinkState, NodeId, Sighting, Times, Verdict};
+use cfgserver_model::{Address, Age, Group, InstanceInfo, Instant, LinkState, NodeId, Sighting, Times, Verdict};
 
 use crate::detection::Tally;
-use crate::planner::{Elsewhere, is_promoted_abroad};
+use crate::planner::{FleetLookup, is_promoted_abroad};
 
 /// A Down instance that still replies has done so within this time: it gets a request every second.
 const ANSWERS_MS: Age = 2_500;
 
 /// One group, as the leader sees it at one moment.
-pub struct Scene<'a> {
+pub struct PlannerInput<'a> {
     pub group: &'a Group,
     /// What this node sees of the members.
     pub sightings: &'a BTreeMap<Address, Sighting>,
     /// The votes for [`Group::vote_key`].
     pub tally: &'a Tally,
     /// Addresses, processes and data of other groups.
-    pub elsewhere: &'a dyn Elsewhere,
+    pub elsewhere: &'a dyn FleetLookup,
     pub node: NodeId,
     /// The time by both clocks: the brake on flapping uses the cluster's time, the end of maintenance the wall clock.
     pub times: Times,
 }
 
-impl Scene<'_> {
+impl PlannerInput<'_> {
     /// Whether enough nodes vote Down, and no majority sees the same primary Up.
     pub(super) fn outage_agreed(&self) -> bool {
         let is_agreed = self.tally.down >= self.group.config.quorum;
@@ -74,16 +74,17 @@ impl Scene<'_> {
     }
 
     /// Whether a member was promoted in another region, or follows one that was: these belong together.
-    pub(super) fn is_left_abroad(&self, address: Address, facts: &Facts) -> bool {
-        let is_promoted =
-            |address, facts: &Facts| is_promoted_abroad(self.group, self.elsewhere, address, facts, self.times.log);
+    pub(super) fn is_left_abroad(&self, address: Address, facts: &InstanceInfo) -> bool {
+        let is_promoted = |address, facts: &InstanceInfo| {
+            is_promoted_abroad(self.group, self.elsewhere, address, facts, self.times.log)
+        };
         let followed = self.group.followed_replica(facts);
         let source = followed.and_then(|followed| Some((followed, self.sightings.get(&followed)?.facts.as_ref()?)));
         is_promoted(address, facts) || source.is_some_and(|(followed, facts)| is_promoted(followed, facts))
     }
 
     /// INFO of an instance, with the host names of members replaced by their addresses.
-    pub(super) fn with_names_found(&self, facts: Arc<Facts>) -> Arc<Facts> {
+    pub(super) fn with_names_found(&self, facts: Arc<InstanceInfo>) -> Arc<InstanceInfo> {
         self.group.with_names_found(&facts).map_or(facts, Arc::new)
     }
 

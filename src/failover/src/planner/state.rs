@@ -4,27 +4,24 @@
 //! Volatile: a new leader starts with an empty memory and continues from the committed stage (*the log is enough*). So
 //! nothing here may be needed for safety; it only saves repeated actions.
 
-mod forgotten;
-mod links;
-mod outages;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cfgserver_model::{
-    Address, Age, Epoch, Facts, Failover, FailoverKind, Fault, Host, Instant, Revision, Role, RunId, Stage, VoteKey,
+    Address, Age, Epoch, Failover, FailoverKind, Fault, Group, GroupConfig, Host, InstanceInfo, Instant, Revision,
+    Role, RunId, Stage, Verdict, VoteKey,
 };
 use cfgserver_state::Command;
-pub use links::LinkFault;
 
-use crate::planner::host_names::Lookup;
+use crate::planner::data::estimate::TOGETHER_MS;
+use crate::planner::host_names::{self, FoundHost, Lookup};
 use crate::planner::safety::returned_primary::Returned;
 use crate::planner::stages::no_failover;
-use crate::planner::{Action, Order, Scene, bridges, keepers, maintenance, repair};
+use crate::planner::{Action, Order, PlannerInput, bridges, keepers, maintenance, repair};
 
 /// What one leader remembers about one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct PlannerState {
     /// When this node began to lead, or first saw the group as leader.
     pub(super) took_over_at: Instant,
     /// The key of the votes, and since when this leader collects them.
@@ -71,7 +68,7 @@ pub struct Memory {
     pub(super) lookups: BTreeMap<(Host, u16), Lookup>,
     /// When leadership was last offered to another node.
     pub(super) offered_at: Option<Instant>,
-    /// The members at the last [`Memory::observe`].
+    /// The members at the last [`PlannerState::observe`].
     members: BTreeSet<Address>,
     /// The instances that joined or had left by plan then.
     outsiders: BTreeSet<Address>,
@@ -107,7 +104,7 @@ pub(super) struct Paused {
 pub(super) enum LinkMemory {
     Opening,
     Open {
-        facts: Arc<Facts>,
+        facts: Arc<InstanceInfo>,
         facts_at: Instant,
         /// An INFO request is outstanding.
         reading: bool,
@@ -138,7 +135,7 @@ pub(super) struct OrderMemory {
     pub(super) at: Instant,
     /// The failover of the order; `None` for a repair or the end of a pause.
     pub(super) epoch: Option<Epoch>,
-    pub(super) answer: Option<Result<Option<Arc<Facts>>, OrderFault>>,
+    pub(super) answer: Option<Result<Option<Arc<InstanceInfo>>, OrderFault>>,
 }
 
 /// Why an order failed, or why its effect is unknown.
@@ -163,7 +160,15 @@ pub(super) struct FailedCandidate {
     pub(super) why: Arc<str>,
 }
 
-impl Memory {
+/// Why an order connection could not be opened, or broke.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    Refused,
+    /// No reply, a broken connection, or an unreadable reply.
+    Failed,
+}
+
+impl PlannerState {
     /// How long a candidate is left out after its first failure; doubles with each one.
     const LEFT_OUT_MS: Age = 5_000;
     /// Most doublings.
@@ -193,7 +198,7 @@ impl Memory {
     }
 
     /// Records since when conditions hold. Must be called before each plan; repeated calls change nothing.
-    pub fn observe(&mut self, scene: &Scene<'_>, now: Instant) {
+    pub fn observe(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         since(&mut self.undisputed_at, !scene.seen_up_by_majority(), now);
         since(&mut self.alarm_at, scene.alarm(), now);
         since(&mut self.agreed_at, scene.outage_agreed(), now);
@@ -234,7 +239,7 @@ impl Memory {
     }
 
     /// INFO on the order connection may show the new process first.
-    fn observe_primary_data(&mut self, scene: &Scene<'_>, now: Instant) {
+    fn observe_primary_data(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         let newest = self.newest_facts(scene, scene.group.primary).map(|(facts, _)| facts);
         let known = self.returned.take();
         self.returned = newest.and_then(|facts| Returned::observe(known, scene, &facts, now));
@@ -246,7 +251,7 @@ impl Memory {
         emptied.map(|returned| returned.at)
     }
 
-    fn observe_demotion(&mut self, scene: &Scene<'_>, now: Instant) {
+    fn observe_demotion(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         let primary = scene.group.primary;
         let newest = self.newest_facts(scene, primary);
         let demoted = newest.is_some_and(|(facts, _)| facts.role == Role::Replica);
@@ -255,15 +260,19 @@ impl Memory {
     }
 
     /// The newest INFO of an instance. A replica that copies a bridge gets as little as that.
-    pub(super) fn newest_facts(&self, scene: &Scene<'_>, address: Address) -> Option<(Arc<Facts>, Instant)> {
+    pub(super) fn newest_facts(
+        &self,
+        scene: &PlannerInput<'_>,
+        address: Address,
+    ) -> Option<(Arc<InstanceInfo>, Instant)> {
         let (facts, at) = self.own_facts(scene, address)?;
         let bridge = scene.group.followed_bridge(&facts).filter(|bridge| *bridge != address);
         let bridge = bridge.and_then(|bridge| self.own_facts(scene, bridge));
         let facts = match bridge.filter(|(bridge, _)| facts.primary_link_up && bridge.is_cut_off()) {
-            Some((bridge, _)) => Arc::new(Facts {
+            Some((bridge, _)) => Arc::new(InstanceInfo {
                 primary_link_up: false,
                 primary_link_down_ms: bridge.primary_link_down_ms,
-                ..Facts::clone(&facts)
+                ..InstanceInfo::clone(&facts)
             }),
             None => facts,
         };
@@ -271,7 +280,7 @@ impl Memory {
     }
 
     /// The newest INFO of an instance, from the probe or from its order connection.
-    fn own_facts(&self, scene: &Scene<'_>, address: Address) -> Option<(Arc<Facts>, Instant)> {
+    fn own_facts(&self, scene: &PlannerInput<'_>, address: Address) -> Option<(Arc<InstanceInfo>, Instant)> {
         let sighting = scene.sightings.get(&address);
         let probed = sighting.and_then(|sighting| sighting.facts.clone().zip(sighting.facts_at));
         let read = match self.links.get(&address) {
@@ -282,14 +291,14 @@ impl Memory {
             (Some(probed), Some(read)) => Some(if read.1 > probed.1 { read } else { probed }),
             (probed, read) => probed.or(read),
         };
-        let facts_of = |facts: Arc<Facts>| match facts.takes_writes && address == scene.group.primary {
-            true => Arc::new(Facts::clone(&facts).of_primary()),
+        let facts_of = |facts: Arc<InstanceInfo>| match facts.takes_writes && address == scene.group.primary {
+            true => Arc::new(InstanceInfo::clone(&facts).of_primary()),
             false => facts,
         };
         newest.map(|(facts, at)| (scene.with_names_found(facts_of(facts)), at))
     }
 
-    fn observe_stage(&mut self, scene: &Scene<'_>, now: Instant) {
+    fn observe_stage(&mut self, scene: &PlannerInput<'_>, now: Instant) {
         let Some(failover) = &scene.group.failover else {
             self.attempt = None;
             return;
@@ -326,7 +335,7 @@ impl Memory {
         });
     }
 
-    pub fn started(&mut self, scene: &Scene<'_>, action: &Action, now: Instant) {
+    pub fn started(&mut self, scene: &PlannerInput<'_>, action: &Action, now: Instant) {
         match action {
             Action::Propose(Command::OpenFailover { .. } | Command::OpenSplit { .. }) => {
                 self.opening = Some(scene.group.epoch + 1)
@@ -398,12 +407,12 @@ impl Memory {
     }
 
     /// Records an INFO reply on an order connection, or its failure.
-    pub fn info_read(&mut self, address: Address, result: Result<Facts, LinkFault>, now: Instant) {
+    pub fn info_read(&mut self, address: Address, result: Result<InstanceInfo, LinkFault>, now: Instant) {
         self.link_opened(address, result, now);
     }
 
     /// Records the reply to an order, or its failure.
-    pub fn answered(&mut self, address: Address, result: Result<Option<Facts>, OrderFault>, now: Instant) {
+    pub fn answered(&mut self, address: Address, result: Result<Option<InstanceInfo>, OrderFault>, now: Instant) {
         let result = result.map(|facts| facts.map(Arc::new));
         match &result {
             Ok(Some(facts)) => self.read_after_order(address, facts, now),
@@ -436,7 +445,7 @@ impl Memory {
         order.answer = Some(result);
     }
 
-    fn read_after_order(&mut self, address: Address, facts: &Arc<Facts>, now: Instant) {
+    fn read_after_order(&mut self, address: Address, facts: &Arc<InstanceInfo>, now: Instant) {
         self.links.insert(
             address,
             LinkMemory::Open {
@@ -455,7 +464,7 @@ impl Memory {
         }
     }
 
-    fn record_failed_candidate(&mut self, scene: &Scene<'_>, fault: &Fault, now: Instant) {
+    fn record_failed_candidate(&mut self, scene: &PlannerInput<'_>, fault: &Fault, now: Instant) {
         let (Some(failover), Fault::Candidate(_) | Fault::Timeout) = (&scene.group.failover, fault) else {
             return;
         };
@@ -475,6 +484,154 @@ impl Memory {
             why,
         };
         self.failed_candidates.insert(failover.candidate, failed);
+    }
+
+    /// How long it may take until an instance that has left is detached.
+    pub(crate) const DETACHED_MS: Age = 5_000;
+
+    /// Notes when a member was removed (RESET), or an instance that had left was forgotten. The order that detaches the latter
+    /// may be on its way: until then it looks like a replica that an operator has attached.
+    fn observe_forgotten(&mut self, scene: &PlannerInput<'_>, now: Instant) {
+        let outsiders = scene.elsewhere.outsiders(scene.group.id);
+        let is_known = |address: &Address| outsiders.contains(address) || scene.group.has_address(*address);
+        let until = if !self.outsiders.iter().all(is_known) {
+            Some(now.plus(Self::DETACHED_MS))
+        } else if !self.members.iter().all(is_known) {
+            Some(now)
+        } else {
+            None
+        };
+        self.forgotten_until = self.forgotten_until.max(until);
+        self.members = scene.group.addresses().copied().collect();
+        self.outsiders = outsiders;
+    }
+
+    /// Since when writes to the primary are held back by this leader.
+    pub fn writes_held_since(&self) -> Option<Instant> {
+        self.paused.as_ref()?.since
+    }
+
+    /// Records an opened connection with its first INFO, or its failure.
+    pub fn link_opened(&mut self, address: Address, result: Result<InstanceInfo, LinkFault>, now: Instant) {
+        let link = match result {
+            Ok(facts) => LinkMemory::Open {
+                facts: Arc::new(facts),
+                facts_at: now,
+                reading: false,
+            },
+            Err(fault) => LinkMemory::Failed { at: now, fault },
+        };
+        self.links.insert(address, link);
+    }
+
+    /// Records that an unused connection was closed.
+    pub fn link_closed(&mut self, address: Address) {
+        self.links.remove(&address);
+    }
+
+    /// Records that leadership was offered to another node, for any group, and that all connections were closed for
+    /// that. The cool-down begins anew for every group: otherwise many groups would pass leadership on one after the
+    /// other.
+    pub fn leadership_offered(&mut self, now: Instant) {
+        self.links.clear();
+        self.offered_at = Some(now);
+    }
+
+    /// When a connection was refused, if that was the last result.
+    pub(crate) fn link_refused_at(&self, address: Address) -> Option<Instant> {
+        match self.links.get(&address)? {
+            LinkMemory::Failed {
+                at,
+                fault: LinkFault::Refused,
+            } => Some(*at),
+            _ => None,
+        }
+    }
+
+    /// Whether a connection must be opened: there is none, or it failed a while ago.
+    pub(crate) fn lacks_link(&self, address: Address, now: Instant) -> bool {
+        let link = self.links.get(&address);
+        link.is_none_or(|link| link.retry_at().is_some_and(|at| at <= now))
+    }
+
+    pub(crate) fn link_is_open(&self, address: Address) -> bool {
+        matches!(self.links.get(&address), Some(LinkMemory::Open { .. }))
+    }
+
+    /// Whether a connection to the instance is open, being opened, or has failed.
+    pub fn has_link(&self, address: Address) -> bool {
+        self.links.contains_key(&address)
+    }
+
+    /// How long a replica that is away may still replace a primary that is back with less. The primary serves meanwhile, but gets no
+    /// new replicas, so this wait always ends.
+    pub(crate) fn back_within_ms(group: &Group) -> Age {
+        let wait_ms = group.config.accept_loss_after_ms;
+        wait_ms.unwrap_or(GroupConfig::ACCEPT_LOSS_AFTER_MS)
+    }
+
+    fn observe_loss(&mut self, scene: &PlannerInput<'_>) {
+        match scene.sightings.get(&scene.group.primary).map(|seen| seen.verdict) {
+            Some(Verdict::Down { since }) => self.lost_at = Some(since),
+            _ if self.returned.is_none() => self.lost_at = None,
+            _ => {}
+        }
+    }
+
+    fn observe_down(&mut self, scene: &PlannerInput<'_>, now: Instant) {
+        let is_down = |address: &Address| scene.sightings.get(address).is_some_and(|seen| seen.verdict.is_down());
+        let members = &scene.group.members;
+        self.back_at.retain(|address, _| members.contains_key(address));
+        for back_at in self.back_at.values_mut() {
+            back_at.get_or_insert(now);
+        }
+        let down = members.keys().filter(|address| is_down(address));
+        self.back_at.extend(down.map(|address| (*address, None)));
+    }
+
+    /// When a member came back into sight; `None` if it is Down, or never was.
+    pub(crate) fn came_back_at(&self, address: Address) -> Option<Instant> {
+        *self.back_at.get(&address)?
+    }
+
+    /// Whether an instance that is down may be back soon after the primary, which came back at `returned_at`: it was lost with the
+    /// primary, for example in a power cut, or later. One that went away before is not waited for.
+    pub(crate) fn was_lost_with_primary(
+        &self,
+        scene: &PlannerInput<'_>,
+        address: Address,
+        returned_at: Instant,
+    ) -> bool {
+        let lost_at = self.lost_at.map_or(returned_at, |lost_at| lost_at.min(returned_at));
+        match scene.sightings.get(&address).map(|seen| seen.verdict) {
+            Some(Verdict::Down { since }) => since.plus(TOGETHER_MS) >= lost_at,
+            _ => true,
+        }
+    }
+
+    pub(super) fn lookup_started(&mut self, scene: &PlannerInput<'_>, host: &Host, port: u16, now: Instant) {
+        let member = host_names::member_named(scene.group, host, port);
+        let seen = member.and_then(|address| self.newest_facts(scene, address));
+        let lookup = self.lookups.entry((host.clone(), port)).or_default();
+        (lookup.asked_at, lookup.under_way) = (now, true);
+        lookup.asked_about = seen.map(|(facts, _)| facts.run_id.clone());
+    }
+
+    /// Records the result of a lookup; `None` if the name could not be resolved. Returns whether that differs from the
+    /// last lookup.
+    pub fn looked(&mut self, host: &Host, port: u16, found: Option<FoundHost>, now: Instant) -> bool {
+        let lookup = self.lookups.entry((host.clone(), port)).or_default();
+        let could = lookup.found.is_some() || lookup.answered_at.is_none();
+        let can = found.is_some();
+        (lookup.under_way, lookup.answered_at, lookup.found) = (false, Some(now), found);
+        if lookup.about != lookup.asked_about {
+            (lookup.about, lookup.about_since) = (lookup.asked_about.take(), lookup.asked_at);
+        }
+        could != can
+    }
+
+    pub(super) fn lookup(&self, host: impl Into<Host>, port: u16) -> Option<&Lookup> {
+        self.lookups.get(&(host.into(), port))
     }
 }
 

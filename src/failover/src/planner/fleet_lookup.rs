@@ -8,7 +8,7 @@ use cfgserver_state::{ChangedValue, Happened, ObjectKind, Regions, State, Zones}
 use crate::planner::Holder;
 
 /// What the planner needs of other groups, and of the settings that all groups share.
-pub trait Elsewhere {
+pub trait FleetLookup {
     /// The other group that has an instance at this address; or any group that this instance joins or has left by plan.
     fn address(&self, _group: GroupId, _address: Address) -> Option<GroupName> {
         None
@@ -87,7 +87,7 @@ pub trait Elsewhere {
     }
 }
 
-impl Elsewhere for State {
+impl FleetLookup for State {
     fn address(&self, group: GroupId, address: Address) -> Option<GroupName> {
         if let Some(other) = self.group_at(address) {
             return (other.id != group).then(|| other.name.clone());
