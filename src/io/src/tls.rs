@@ -1,4 +1,4 @@
-//! TLS: certificates and keys from files, and the sessions that `platform::net` runs on its sockets.
+//! TLS: certificates and keys from files, and the sessions that `crate::net` runs on its sockets.
 //!
 //! ```text
 //! TlsFiles -- load --> Tls -- server --> accepted connections

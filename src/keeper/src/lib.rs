@@ -12,8 +12,8 @@
 //!
 //! It also runs the relays of joined pools: `process/joined`.
 //!
-//! A keeper has no state that matters: an empty one begins with what an instance still has in memory. What does not live here:
-//! which replicas get their data through a keeper, which the leader decides.
+//! A keeper has no state that matters: an empty one begins with what an instance still has in memory. It must not decide
+//! which replicas get their data through it: the leader does.
 
 mod process;
 

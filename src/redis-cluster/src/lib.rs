@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Redis keeps its own failover. There are no tasks: going on after a new leader, and repairing, are both the next step.
-//! What does not live here: how nodes are asked and ordered (`conversations`), and what people are shown (`status`).
+//! This crate must not query or order nodes (`cfgserver_leader::conversations`), or format status (`cfgserver_api::status`).
 //!
 //! Pure code: no clock, socket, disk, task or random number.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines

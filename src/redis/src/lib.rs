@@ -8,7 +8,7 @@
 //! ConnectionLender  lends a connection of the probe to an order when the instance accepts no new clients
 //! ```
 //!
-//! What does not live here: which order to send, and what a reply means for a group.
+//! This crate must not decide which order to send, or what a reply means for a group.
 
 mod connecting_replicas;
 mod connection_lender;

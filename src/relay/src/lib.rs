@@ -11,7 +11,7 @@
 //! row      what keepers report of joined pools, for operators              unfit    commands that do not fit joined pools
 //! ```
 //!
-//! What does not live here: sockets (`cfgserver_keeper`), and the record of which pools are joined (`state`).
+//! `cfgserver_keeper` runs the relay, and `cfgserver_state` records which pools are joined.
 //!
 //! Pure code: no clock, socket, disk, task or random number.
 #![warn(clippy::float_arithmetic)] // rounding may differ between machines
