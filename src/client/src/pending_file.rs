@@ -29,7 +29,7 @@ pub fn signature(path: &Path) -> Signature {
     }))
 }
 
-/// Reads a file up to [`BYTES_MAX`].
+/// Reads a file up to `BYTES_MAX`.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;

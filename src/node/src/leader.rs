@@ -1,4 +1,4 @@
-//! The leader's service: drives the engine of [`cfgserver_leader::leadership`](cfgserver_leader::leadership) while this node leads. On every
+//! The leader's service: drives the engine of [`cfgserver_leader::leadership`] while this node leads. On every
 //! node, finds out which orders instances refuse.
 //!
 //! ```text
