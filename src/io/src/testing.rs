@@ -4,6 +4,6 @@ pub mod fail_points;
 #[cfg(feature = "sim")]
 pub mod host;
 #[cfg(feature = "sim")]
-pub mod network;
+pub(crate) mod network;
 #[cfg(feature = "sim")]
 pub mod network_faults;

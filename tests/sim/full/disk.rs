@@ -7,10 +7,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_io::lock;
 use cfgserver_io::testing::host::Host;
 use cfgserver_raft::storage::memory::{MemoryStore, Syncing};
-use cfgserver_raft::storage::{Bounds, Meta, OnDurable, Room, Store, take_bytes};
+use cfgserver_raft::storage::{Meta, OnDurable, Store};
 use cfgserver_state::Record;
 use tokio::sync::Notify;
 

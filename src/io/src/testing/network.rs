@@ -24,21 +24,21 @@ use super::network_faults;
 use crate::tasks;
 
 /// A connection that was detached from its runtime. Here a machine has only one runtime, so nothing changes.
-pub type DetachedStream = TcpStream;
+pub(crate) type DetachedStream = TcpStream;
 
 /// Connections that may wait to be accepted.
 const BACKLOG: usize = 1024;
 
 /// A bound address that does not listen yet: connections to it are refused.
-pub struct Bound(SocketAddr);
+pub(crate) struct Bound(SocketAddr);
 
-pub fn bind(address: SocketAddr) -> io::Result<Bound> {
+pub(crate) fn bind(address: SocketAddr) -> io::Result<Bound> {
     Ok(Bound(address))
 }
 
 impl Bound {
     /// Starts listening, on all addresses of the machine.
-    pub fn listen(self) -> io::Result<TcpListener> {
+    pub(crate) fn listen(self) -> io::Result<TcpListener> {
         let any = SocketAddr::new(std::net::Ipv4Addr::UNSPECIFIED.into(), self.0.port());
         let unready = || io::Error::other("a simulated port is bound at once");
         let listener = turmoil::net::TcpListener::bind(any)
@@ -68,17 +68,17 @@ pub(crate) struct TcpListener {
 
 impl TcpListener {
     /// The next connection and its remote address.
-    pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+    pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         let accepted = self.accepted.lock().await.recv().await;
         accepted.ok_or_else(|| io::ErrorKind::ConnectionAborted.into())
     }
 
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.address)
     }
 }
 
-pub async fn connect(host_port: &str, limit: Duration) -> io::Result<TcpStream> {
+pub(crate) async fn connect(host_port: &str, limit: Duration) -> io::Result<TcpStream> {
     let invalid = |_| io::Error::new(io::ErrorKind::InvalidInput, "only addresses are known here");
     let peer: SocketAddr = host_port.parse().map_err(invalid)?;
     let connected = tokio::time::timeout(limit, connect_to(peer)).await;
@@ -114,7 +114,7 @@ fn own_address() -> Option<IpAddr> {
 }
 
 /// Does nothing: small writes are sent at once, and there is no keepalive to configure.
-pub fn prepare(_stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn prepare(_stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn read_arrived(stream: &TcpStream, chunk: &mut [u8]) -> io::Result<u
 }
 
 /// Ready when bytes, the end of the stream or an error can be read.
-pub fn poll_readable(stream: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+pub(crate) fn poll_readable(stream: &TcpStream, context: &mut Context<'_>) -> Poll<io::Result<()>> {
     stream.0.poll_readable(context)
 }
 
@@ -132,28 +132,28 @@ pub(crate) fn poll_writable(stream: &TcpStream, context: &mut Context<'_>) -> Po
 }
 
 /// Does nothing: turmoil resets a connection that is dropped with unread bytes.
-pub fn reset(_stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn reset(_stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
 /// Does nothing: nobody here goes without a word for long.
-pub fn limit_unreceived(_stream: &TcpStream, _limit: Duration) -> io::Result<()> {
+pub(crate) fn limit_unreceived(_stream: &TcpStream, _limit: Duration) -> io::Result<()> {
     Ok(())
 }
 
 /// Closes the sending side. Reading is still possible.
-pub fn finish(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn finish(stream: &TcpStream) -> io::Result<()> {
     stream.0.finish();
     Ok(())
 }
 
 /// Detaches a connection from its runtime.
-pub fn detach(stream: TcpStream) -> io::Result<DetachedStream> {
+pub(crate) fn detach(stream: TcpStream) -> io::Result<DetachedStream> {
     Ok(stream)
 }
 
 /// Attaches a connection to the current runtime.
-pub fn attach(stream: DetachedStream) -> io::Result<TcpStream> {
+pub(crate) fn attach(stream: DetachedStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
@@ -165,15 +165,15 @@ impl TcpStream {
         Self(Socket::open(stream))
     }
 
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.0.local)
     }
 
-    pub fn peer_addr(&self) -> io::Result<SocketAddr> {
+    pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.0.peer)
     }
 
-    pub fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
+    pub(crate) fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut buffer = ReadBuf::new(buffer);
         let mut context = Context::from_waker(Waker::noop());
         match self.0.poll_read(&mut context, &mut buffer) {

@@ -81,7 +81,7 @@ pub fn refuses(machine: IpAddr) -> bool {
 }
 
 /// Resolves when bytes are delivered in this direction.
-pub async fn open(way: Way) {
+pub(crate) async fn open(way: Way) {
     poll_fn(|context| poll_open(way, context)).await;
 }
 
