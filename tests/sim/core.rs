@@ -14,7 +14,7 @@ use crate::log::Log;
 use crate::net::Net;
 use crate::queue::Queue;
 use crate::record::{Coverage, Story};
-use crate::redis::{ConnName, Fleet, Index, Owner};
+use crate::redis::{Fleet, Index, Owner};
 use crate::settings::Settings;
 
 /// Monotonic time begins here, so that nothing is near zero.
@@ -168,7 +168,7 @@ impl Core {
     }
 
     /// Tries to connect: what comes of it, and when.
-    pub(crate) fn reach(&mut self, owner: Owner, address: Address, limit_ms: u64, name: ConnName) -> (Reached, u64) {
+    pub(crate) fn reach(&mut self, owner: Owner, address: Address, limit_ms: u64) -> (Reached, u64) {
         let ms = self.delay() + self.delay();
         let Some(server) = self.server_at(address) else {
             return (Reached::TimedOut, limit_ms);
@@ -179,17 +179,17 @@ impl Core {
         if !self.fleet.servers[server].running {
             return (Reached::Refused, ms);
         }
-        let conn = self.connect(server, owner, name);
+        let conn = self.connect(server, owner);
         (Reached::Open { server, conn }, ms)
     }
 
     /// Registers a connection with an instance; its number.
-    fn connect(&mut self, server: Index, owner: Owner, name: ConnName) -> u64 {
+    fn connect(&mut self, server: Index, owner: Owner) -> u64 {
         self.fleet.next_conn += 1;
         let id = self.fleet.next_conn;
         let conn = crate::redis::Conn {
             owner,
-            name,
+            name: None,
             dead: false,
             on_the_way: 0,
             is_left: false,

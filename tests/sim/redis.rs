@@ -22,7 +22,7 @@ use cfgserver_model::Address;
 pub(crate) use keeping::{Continued, Keeping};
 pub(crate) use ledger::Span;
 pub(crate) use lineages::Lineages;
-pub(crate) use server::{Conn, ConnName, Owner, Replica, Server};
+pub(crate) use server::{Conn, Owner, Replica, Server};
 pub(crate) use workload::{Keys, Workload};
 
 /// Place of an instance in the fleet.

@@ -55,7 +55,6 @@ pub use host_names::{look_for_host, monitor};
 pub use keepers::watch_keepers;
 pub use key_scan::{KeptScan, clean};
 pub use links::{InstanceConnection, Leaver, MayWrite, OrderConnection, OrderLinks, QuestionConnection, Request};
-pub use lost_writes::{Leaving, Writes, let_go_on};
 pub use managers::{check_managers, to_be_managed};
 pub use orders::{JobDone, do_job, open_for_orders};
 pub use redis_clusters::{ClusterWatch, check_monitor};

@@ -10,7 +10,8 @@ use cfgserver_model::resp::ClientLine;
 use cfgserver_model::{InstanceInfo, Role};
 
 use crate::link::request;
-use crate::{Answer, Link, LinkError};
+use crate::transport::{Pipeline, Transport};
+use crate::{Answer, LinkError};
 
 /// How often the connections are looked at, and how often at most: clients wait meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -30,11 +31,11 @@ pub(super) fn may_hit_replicas(order: &Order, facts: &InstanceInfo) -> bool {
 }
 
 /// Waits until no replica is connecting, for a moment at most.
-pub(super) async fn wait_for_replicas(link: &mut Link) -> Result<(), LinkError> {
+pub(super) async fn wait_for_replicas<T: Transport>(transport: &T, link: &mut T::Connection) -> Result<(), LinkError> {
     for _ in 0..LOOKS_MAX {
         link.queue_list(&request(["CLIENT", "LIST"]), is_connecting);
-        match link.answer().await? {
-            Answer::Bulk(connecting) if !connecting.is_empty() => tokio::time::sleep(LOOK_EVERY).await,
+        match link.next_reply().await? {
+            Answer::Bulk(connecting) if !connecting.is_empty() => transport.sleep(LOOK_EVERY).await,
             _ => return Ok(()),
         }
     }

@@ -13,6 +13,7 @@
 mod connecting_replicas;
 mod connection_lender;
 mod error;
+mod handshake;
 mod line_filter;
 mod link;
 mod order;
@@ -27,15 +28,16 @@ mod sentinels;
 mod settings_link;
 mod stale_connections;
 mod subscription;
+mod transport;
 
 pub use cfgserver_failover::planner::Order;
 pub use connection_lender::{ConnectionLender, HeldLink, hold};
 pub use error::{LinkError, OrderError};
 pub use link::{Answer, Link, Target, auth, refused_login, request};
 pub use order::LeaderName;
-pub use order_form::{Form, Reading};
+use order_form::{Form, Reading};
 pub use order_link::{OrderLink, find_others};
-pub use order_requests::OrderRequests;
+use order_requests::OrderRequests;
 pub use permissions::reception;
 pub use question_link::QuestionLink;
 pub use replication::{
@@ -46,5 +48,5 @@ pub use replication::{
 pub use sent_secrets::SentSecrets;
 pub use sentinels::{find_sentinels, is_sentinel};
 pub use settings_link::SettingsLink;
-pub use stale_connections::stale_leader_connections;
 pub use subscription::{Pushed, Subscription};
+pub use transport::{Pipeline, Transport, call, with_timeout};

@@ -8,7 +8,7 @@ use crate::link::request;
 
 /// Result of the requests of an order.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Reading {
+pub(super) enum Reading {
     /// The order was carried out.
     Done,
     /// The instance refused the order; its error text.
@@ -24,9 +24,9 @@ pub enum Reading {
 
 /// The requests that carry out one order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Form {
+pub(super) struct Form {
     /// The requests; the last one is INFO.
-    pub requests: Vec<Vec<Bytes>>,
+    pub(super) requests: Vec<Vec<Bytes>>,
     /// Index of the request whose reply decides about the outcome. `None` when errors are expected, because there may
     /// be nothing to undo: then only INFO shows the effect.
     decisive: Option<usize>,
@@ -59,7 +59,7 @@ impl Form {
     }
 
     /// The outcome, from the replies without that of INFO.
-    pub fn read(&self, answers: &[Answer]) -> Reading {
+    pub(super) fn read(&self, answers: &[Answer]) -> Reading {
         let Some(decisive) = self.decisive else {
             return Reading::Done;
         };

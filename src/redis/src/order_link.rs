@@ -1,161 +1,133 @@
 //! The leader's connection to an instance. It reads INFO on the same connection that carries the orders, so that an
 //! order cannot reach another process than the one that was checked.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cfgserver_failover::detection::{explained, parse_info, says_full};
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{InstanceConnection, MayWrite, OrderConnection, Request};
 use cfgserver_leader::leadership::Others;
-use cfgserver_model::resp::Reply;
+use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceInfo, OwnCluster, Role, RunId};
 use futures_util::future::BoxFuture;
 use tracing::warn;
 
 use crate::connecting_replicas::{may_hit_replicas, wait_for_replicas};
-use crate::link::request;
-use crate::stale_connections::{may_be_a_leaders, others_in, stale_leader_connections};
-use crate::{Answer, HeldLink, LeaderName, Link, LinkError, OrderError, OrderRequests, Reading, Target, hold};
+use crate::handshake::{Origin, handshake, handshake_without_list, info_from, pending_replies};
+use crate::stale_connections::{may_be_a_leaders, others_in};
+use crate::transport::{Pipeline, Transport, call, exchange, with_timeout};
+use crate::{LeaderName, LinkError, OrderError, OrderRequests, Reading, Target};
+
+/// After this time the order is sent without a search for stale connections, if the instance has many clients.
+const CLIENT_LIST_TIMEOUT: Duration = Duration::from_millis(500);
+/// CLIENT LIST of fewer clients is never too long to arrive in time.
+const MANY_CLIENTS: u64 = 5_000;
 
 /// A connection for orders. It has the name of its leader, so that a later leader can find and close it: otherwise a
 /// delayed order could take effect after the later leader has sent its own.
-#[derive(Debug)]
-pub struct OrderLink {
-    target: Target,
+pub struct OrderLink<T: Transport = Target> {
+    transport: T,
     name: LeaderName,
-    link: HeldLink,
-    /// The connection belongs to the probe.
-    borrowed: bool,
+    link: T::Connection,
+    origin: Origin,
     /// When the instance became a replica, at most one other followed it: the candidate.
     was_followed_by_one: bool,
     facts: InstanceInfo,
 }
 
-impl OrderLink {
+impl<T: Transport> OrderLink<T> {
     /// Connects, closes stale connections of leaders on the instance, and reads INFO, all within `limit`.
     ///
     /// Stale connections stay open if CLIENT is renamed or forbidden, or if CLIENT LIST is too long to arrive in time:
     /// sending the order matters more than the small risk that an old one is still on its way.
-    pub async fn open(target: &Target, name: LeaderName, limit: Duration) -> Result<Self, OrderError> {
-        within(limit, Self::establish(target, name)).await
+    pub async fn open(transport: &T, name: LeaderName, limit: Duration) -> Result<Self, OrderError> {
+        with_timeout(transport, limit, Self::establish(transport, &name)).await
     }
 
     /// Like [`OrderLink::open`], but on a connection that the probe has lent.
     pub async fn open_on(
-        link: HeldLink,
-        target: &Target,
+        link: T::Connection,
+        transport: &T,
         name: LeaderName,
         limit: Duration,
     ) -> Result<Self, OrderError> {
-        within(limit, Self::introduce(link, true, target, name)).await
+        with_timeout(transport, limit, Self::introduce(link, Origin::Borrowed, transport, &name)).await
     }
 
-    async fn establish(target: &Target, name: LeaderName) -> Result<Self, OrderError> {
+    async fn establish(transport: &T, name: &LeaderName) -> Result<Self, OrderError> {
+        let connect = async || Self::introduce(transport.connect().await?, Origin::Opened, transport, name).await;
         let searched = tokio::select! {
             biased;
-            searched = Self::connect(target, name.clone()) => searched,
+            searched = connect() => searched,
             Ok(Some(link)) = async {
-                tokio::time::sleep(SEARCH_MAX).await;
-                Self::without_search(target, name.clone()).await
+                transport.sleep(CLIENT_LIST_TIMEOUT).await;
+                Self::without_search(transport, name).await
             } => return Ok(link),
         };
         // The instance may have closed the connection because the list exceeds its output buffer limit for clients.
         if !matches!(searched, Err(OrderError::Link(LinkError::Closed))) {
             return searched;
         }
-        match Self::without_search(target, name.clone()).await? {
+        match Self::without_search(transport, name).await? {
             Some(link) => Ok(link),
-            None => Self::connect(target, name).await,
+            None => connect().await,
         }
     }
 
     /// Connects without requesting CLIENT LIST. `None` if the instance has so few clients that the list cannot be the
     /// cause of the delay.
-    async fn without_search(target: &Target, name: LeaderName) -> Result<Option<Self>, OrderError> {
-        let mut link = hold(Link::connect(target, CONNECT_MAX).await?).await;
+    async fn without_search(transport: &T, name: &LeaderName) -> Result<Option<Self>, OrderError> {
+        let mut link = transport.connect().await?;
         link.queue(&request(["INFO"]));
-        let clients = facts(answers(&mut link).await?.pop_front()).map_or(0, |facts| facts.clients);
+        let clients = info_from(pending_replies(&mut link).await?.pop_front()).map_or(0, |info| info.clients);
         if clients < MANY_CLIENTS {
             return Ok(None);
         }
         warn!(
-            target: "cfgserver::order", address = %target.address, clients,
+            target: "cfgserver::order", address = %name.instance, clients,
             "CLIENT LIST takes too long, stale leader connections stay open"
         );
         // The name is set only now: the other connection may still receive the list, and would take this one for its
         // own.
-        link.queue(&set_name(&name));
-        link.queue(&request(["INFO"]));
-        let info = answers(&mut link).await?.pop_back();
-        Ok(Some(Self {
-            target: target.clone(),
-            name,
-            link,
-            borrowed: false,
-            was_followed_by_one: false,
-            facts: facts(info)?,
-        }))
-    }
-
-    async fn connect(target: &Target, name: LeaderName) -> Result<Self, OrderError> {
-        let link = hold(Link::connect(target, CONNECT_MAX).await?).await;
-        Self::introduce(link, false, target, name).await
+        let info = handshake_without_list(&mut link, &name.to_string()).await?;
+        Ok(Some(Self::new(link, Origin::Opened, transport, name, info)))
     }
 
     async fn introduce(
-        mut link: HeldLink,
-        borrowed: bool,
-        target: &Target,
-        name: LeaderName,
+        mut link: T::Connection,
+        origin: Origin,
+        transport: &T,
+        name: &LeaderName,
     ) -> Result<Self, OrderError> {
-        // A borrowed connection is older than those that this leader has abandoned. Without a name in the list it is
-        // not taken for one of them.
-        if !borrowed {
-            link.queue(&set_name(&name));
-        }
-        link.queue_list(&request(["CLIENT", "LIST"]), may_be_a_leaders);
-        if borrowed {
-            link.queue(&set_name(&name));
-        }
-        link.queue(&request(["INFO"]));
-        let mut answers = answers(&mut link).await?;
-        let info = answers.pop_back();
-        let list = answers.get(usize::from(!borrowed));
-        check_generation(list, &name)?;
-        let stale = list.map_or_else(Vec::new, |list| stale_leader_connections(list, &name, !borrowed));
-        // An order may have arrived over one of them before it was closed: INFO has to be read after that.
-        let info = if stale.is_empty() {
-            info
-        } else {
-            close(&mut link, &stale).await?
-        };
-        Ok(Self {
-            target: target.clone(),
-            name,
+        let info = handshake(&mut link, origin, &name.to_string(), name).await?;
+        Ok(Self::new(link, origin, transport, name, info))
+    }
+
+    fn new(link: T::Connection, origin: Origin, transport: &T, name: &LeaderName, facts: InstanceInfo) -> Self {
+        Self {
+            transport: transport.clone(),
+            name: name.clone(),
             link,
-            borrowed,
+            origin,
             was_followed_by_one: false,
-            facts: facts(info)?,
-        })
+            facts,
+        }
     }
 
     async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<InstanceInfo>, OrderError> {
         let may_hit_replicas = may_hit_replicas(order, &self.facts) && !self.was_followed_by_one;
         if may_hit_replicas && self.facts.clients < MANY_CLIENTS {
-            wait_for_replicas(&mut self.link).await?;
+            wait_for_replicas(&self.transport, &mut self.link).await?;
         }
         let mut requests = order.form(self.facts.failing_over);
         loop {
-            let mut answers = VecDeque::new();
             if !may_write(&self.facts) {
                 return Err(OrderError::LeaseLost);
             }
-            if let Err(error) = self.link.exchange(&requests.requests, &mut answers).await {
-                return self.check_after_close(order, error).await;
-            }
-            let facts = facts(answers.pop_back()).ok();
+            let mut answers = match exchange(&mut self.link, &requests.requests).await {
+                Ok(answers) => answers,
+                Err(error) => return self.check_after_close(order, error).await,
+            };
+            let facts = info_from(answers.pop_back()).ok();
             // The fence and the next order need the current INFO.
             if let Some(facts) = &facts {
                 if (self.facts.role, facts.role) == (Role::Primary, Role::Replica) {
@@ -172,7 +144,7 @@ impl OrderLink {
                     without: refused,
                 } => {
                     warn!(
-                        target: "cfgserver::order", address = %self.target.address, %order, refused,
+                        target: "cfgserver::order", address = %self.name.instance, %order, refused,
                         "transaction refused, sending the order without these parts"
                     );
                     requests = next;
@@ -188,7 +160,7 @@ impl OrderLink {
             return Err(error.into());
         }
         let expected = self.facts.run_id.clone();
-        *self = Self::establish(&self.target, self.name.clone()).await?;
+        *self = Self::establish(&self.transport, &self.name).await?;
         // The INFO of another process is returned as it is: the caller checks the run id.
         if self.facts.run_id == expected && !order.shows_in(&self.facts) {
             return Err(error.into());
@@ -197,7 +169,7 @@ impl OrderLink {
     }
 }
 
-impl InstanceConnection for OrderLink {
+impl<T: Transport> InstanceConnection for OrderLink<T> {
     fn facts(&self) -> &InstanceInfo {
         &self.facts
     }
@@ -208,19 +180,24 @@ impl InstanceConnection for OrderLink {
         may_write: MayWrite<'a>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
-        Box::pin(send(&mut self.link, &self.facts, requests, may_write, limit))
+        Box::pin(async move {
+            if !may_write(&self.facts) {
+                return Err(OrderError::LeaseLost);
+            }
+            call(&self.transport, &mut self.link, requests, limit).await
+        })
     }
 }
 
-impl OrderConnection for OrderLink {
+impl<T: Transport> OrderConnection for OrderLink<T> {
     fn is_borrowed(&self) -> bool {
-        self.borrowed
+        self.origin == Origin::Borrowed
     }
 
     fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {
         Box::pin(async move {
-            let mut answers: VecDeque<Answer> = self.link.call(&[request(["INFO"])], limit).await?.into();
-            self.facts = facts(answers.pop_back())?;
+            let mut replies = call(&self.transport, &mut self.link, &[request(["INFO"])], limit).await?;
+            self.facts = info_from(replies.pop())?;
             Ok(self.facts.clone())
         })
     }
@@ -239,107 +216,22 @@ impl OrderConnection for OrderLink {
                 let found = self.facts.run_id.clone();
                 return Err(OrderError::OtherProcess { found });
             }
-            let done = within(limit, self.carry_out(order, may_write)).await;
+            let transport = self.transport.clone();
+            let done = with_timeout(&transport, limit, self.carry_out(order, may_write)).await;
             if let Err(OrderError::Link(error)) = &done {
-                // Replies may still arrive: the next request must not take them for its own.
-                self.link.fail(error.clone());
+                self.link.poison(error.clone());
             }
             done
         })
     }
 }
 
-/// Sends requests, if `may_write` allows it with the last INFO of the connection.
-pub(super) async fn send(
-    link: &mut Link,
-    facts: &InstanceInfo,
-    requests: &[Request],
-    may_write: MayWrite<'_>,
-    limit: Duration,
-) -> Result<Vec<Reply>, OrderError> {
-    if !may_write(facts) {
-        return Err(OrderError::LeaseLost);
-    }
-    Ok(link.call(requests, limit).await?)
-}
-
-/// The nodes of other clusters that act on an instance.
-pub async fn find_others(target: &Target, own: &OwnCluster, limit: Duration) -> Result<Others, OrderError> {
-    within(limit, async {
-        let mut link = Link::connect(target, limit).await?;
+/// Lists the nodes of other cfgserver clusters that are connected to an instance.
+pub async fn find_others(transport: &impl Transport, own: &OwnCluster, limit: Duration) -> Result<Others, OrderError> {
+    with_timeout(transport, limit, async {
+        let mut link = transport.connect().await?;
         link.queue_list(&request(["CLIENT", "LIST"]), may_be_a_leaders);
-        Ok(others_in(answers(&mut link).await?.front(), own))
+        Ok(others_in(pending_replies(&mut link).await?.front(), own))
     })
     .await
-}
-
-/// A leader that was replaced by a later generation of its cluster sends no order.
-pub(super) fn check_generation(list: Option<&Answer>, own: &LeaderName) -> Result<(), OrderError> {
-    match others_in(list, &own.cluster).later() {
-        Some((others, generation)) if own.cluster.side.acts => Err(OrderError::Replaced { others, generation }),
-        _ => Ok(()),
-    }
-}
-
-/// Limit for connecting; the limit of the caller is usually shorter.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
-
-/// After this time the order is sent without a search for stale connections, if the instance has many clients.
-const SEARCH_MAX: Duration = Duration::from_millis(500);
-/// CLIENT LIST of fewer clients is never too long to arrive in time.
-const MANY_CLIENTS: u64 = 5_000;
-
-fn set_name(name: &LeaderName) -> Vec<Bytes> {
-    request(["CLIENT", "SETNAME", &name.to_string()])
-}
-
-/// Sends all queued requests and returns their replies.
-pub(super) async fn answers(link: &mut Link) -> Result<VecDeque<Answer>, OrderError> {
-    let mut answers = VecDeque::new();
-    while link.pending() > 0 {
-        match link.answer().await {
-            Ok(answer) => answers.push_back(answer),
-            Err(error) => {
-                let full = is_full(answers.front(), &error);
-                return Err(if full { OrderError::Full } else { error.into() });
-            }
-        }
-    }
-    Ok(answers)
-}
-
-/// Closes connections by their ids. Returns the INFO that was read after that.
-pub(super) async fn close(link: &mut Link, ids: &[u64]) -> Result<Option<Answer>, LinkError> {
-    let kill = |id: &u64| request(["CLIENT", "KILL", "ID", &id.to_string()]);
-    let mut commands: Vec<_> = ids.iter().map(kill).collect();
-    commands.push(request(["INFO"]));
-    let mut answers = VecDeque::new();
-    link.exchange(&commands, &mut answers).await?;
-    Ok(answers.pop_back())
-}
-
-/// Whether the instance closed the connection because it has reached `maxclients`.
-fn is_full(first: Option<&Answer>, error: &LinkError) -> bool {
-    let text = match (first, error) {
-        (Some(Answer::Error(text)), _) => text.as_ref(),
-        (_, LinkError::Auth(text)) => text,
-        _ => return false,
-    };
-    says_full(text)
-}
-
-pub(super) fn facts(info: Option<Answer>) -> Result<InstanceInfo, OrderError> {
-    match info {
-        Some(Answer::Bulk(text)) => Ok(parse_info(&text)?),
-        Some(Answer::Error(text)) => Err(OrderError::Refused(explained(&text).into_owned())),
-        _ => Err(LinkError::Protocol("info is no text".to_owned()).into()),
-    }
-}
-
-pub(super) async fn within<T>(
-    limit: Duration,
-    work: impl Future<Output = Result<T, OrderError>>,
-) -> Result<T, OrderError> {
-    let done = tokio::time::timeout(limit, work).await;
-    done.unwrap_or(Err(OrderError::Link(LinkError::TimedOut)))
 }

@@ -8,7 +8,7 @@ use crate::Form;
 use crate::link::request;
 
 /// How Redis is told an order.
-pub trait OrderRequests {
+pub(super) trait OrderRequests {
     /// The requests for the order, as one transaction. `failing_over` is from the INFO of the instance: whether its own
     /// `FAILOVER` is in progress.
     fn form(&self, failing_over: Option<bool>) -> Form;

@@ -7,63 +7,43 @@ use cfgserver_model::InstanceInfo;
 use cfgserver_model::resp::Reply;
 use futures_util::future::BoxFuture;
 
-use crate::link::request;
-use crate::order_link::{answers, check_generation, close, facts, send, within};
-use crate::stale_connections::{may_be_a_leaders, stale_leader_connections};
-use crate::{LeaderName, Link, LinkError, OrderError, Target};
+use crate::handshake::{Origin, handshake, handshake_without_list};
+use crate::transport::{Transport, call, with_timeout};
+use crate::{LeaderName, LinkError, OrderError, Target};
 
 /// A connection on which a leader changes settings or keys. It has a name by which later leaders find and close it: a delayed change
 /// could otherwise take effect after theirs.
-#[derive(Debug)]
-pub struct SettingsLink {
-    link: Link,
+pub struct SettingsLink<T: Transport = Target> {
+    transport: T,
+    link: T::Connection,
     facts: InstanceInfo,
 }
 
-/// Whether connections of earlier leaders are looked for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Search {
-    Yes,
-    /// CLIENT LIST is too long for the instance's limits, or takes too long.
-    No,
-}
-
-impl SettingsLink {
-    /// Connects, closes connections of earlier leaders, and reads INFO.
-    pub async fn open(target: &Target, name: &LeaderName, limit: Duration) -> Result<Self, OrderError> {
-        let half = limit / 2;
-        match within(half, Self::connect(target, name, Search::Yes)).await {
-            Err(OrderError::Link(LinkError::Closed | LinkError::TimedOut)) => {
-                within(half, Self::connect(target, name, Search::No)).await
-            }
-            opened => opened,
-        }
-    }
-
-    async fn connect(target: &Target, name: &LeaderName, search: Search) -> Result<Self, OrderError> {
-        let mut link = Link::connect(target, CONNECT_MAX).await?;
-        link.queue(&request(["CLIENT", "SETNAME", &name.for_settings()]));
-        if search == Search::Yes {
-            link.queue_list(&request(["CLIENT", "LIST"]), may_be_a_leaders);
-        }
-        link.queue(&request(["INFO"]));
-        let mut replies = answers(&mut link).await?;
-        let info = replies.pop_back();
-        let list = replies.get(1);
-        check_generation(list.filter(|_| search == Search::Yes), name)?;
-        // The newest order connection of this leader stays open.
-        let stale = list.map_or_else(Vec::new, |list| stale_leader_connections(list, name, true));
-        let info = if stale.is_empty() {
-            info
-        } else {
-            close(&mut link, &stale).await?
+impl<T: Transport> SettingsLink<T> {
+    /// Connects, closes connections of earlier leaders, and reads INFO. This leader's newest order connection stays open.
+    pub async fn open(transport: &T, leader: &LeaderName, limit: Duration) -> Result<Self, OrderError> {
+        let (name, half) = (leader.for_settings(), limit / 2);
+        let with_list = async {
+            let mut link = transport.connect().await?;
+            Ok((handshake(&mut link, Origin::Opened, &name, leader).await?, link))
         };
-        let facts = facts(info)?;
-        Ok(Self { link, facts })
+        let without_list = async {
+            let mut link = transport.connect().await?;
+            Ok((handshake_without_list(&mut link, &name).await?, link))
+        };
+        let (facts, link) = match with_timeout(transport, half, with_list).await {
+            // CLIENT LIST may exceed the instance's output buffer limit, or take too long.
+            Err(OrderError::Link(LinkError::Closed | LinkError::TimedOut)) => {
+                with_timeout(transport, half, without_list).await?
+            }
+            opened => opened?,
+        };
+        let transport = transport.clone();
+        Ok(Self { transport, link, facts })
     }
 }
 
-impl InstanceConnection for SettingsLink {
+impl<T: Transport> InstanceConnection for SettingsLink<T> {
     fn facts(&self) -> &InstanceInfo {
         &self.facts
     }
@@ -74,9 +54,11 @@ impl InstanceConnection for SettingsLink {
         may_write: MayWrite<'a>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
-        Box::pin(send(&mut self.link, &self.facts, requests, may_write, limit))
+        Box::pin(async move {
+            if !may_write(&self.facts) {
+                return Err(OrderError::LeaseLost);
+            }
+            call(&self.transport, &mut self.link, requests, limit).await
+        })
     }
 }
-
-/// Longest time for a connection; the whole has a shorter limit.
-const CONNECT_MAX: Duration = Duration::from_secs(5);

@@ -322,7 +322,8 @@ impl Node {
                 let number = task.number;
                 self.propose(core, command, Waiter::Task { number, serial });
             }
-            Wish::Connect { address, name, answer } => self.connect(core, task, (address, name), answer),
+            Wish::Connect { address, answer } => self.connect(core, task, address, answer),
+            Wish::ReadStream { address, fork, answer } => self.read_stream(core, task, address, &fork, answer),
             Wish::Write {
                 socket,
                 requests,

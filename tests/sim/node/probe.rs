@@ -11,7 +11,7 @@ use super::Node;
 use crate::core::Core;
 use crate::event::{Event, ProbeAnswer, ProbeLink, Reached};
 use crate::fact::Fact;
-use crate::redis::{ConnName, Index, Owner};
+use crate::redis::{Index, Owner};
 
 type Place = (GroupId, Address);
 
@@ -87,7 +87,7 @@ impl Probe {
             info_free_at: 0,
         });
         let (group, address) = self.place;
-        let (reached, ms) = core.reach(self.owner, address, limit_ms, ConnName::Other);
+        let (reached, ms) = core.reach(self.owner, address, limit_ms);
         let connected = Event::ProbeConnected {
             node: self.owner.node,
             life: self.owner.life,

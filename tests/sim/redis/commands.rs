@@ -4,7 +4,7 @@ use bytes::Bytes;
 use cfgserver_model::Address;
 use cfgserver_redis::Answer;
 
-use super::{ConnName, Fleet, Index, named_primary};
+use super::{Fleet, Index, named_primary};
 use crate::pool::KEYS;
 
 impl Fleet {
@@ -152,10 +152,16 @@ impl Fleet {
                 None => Answer::error("ERR No failover in progress."),
             },
             ["CLIENT", "LIST"] => Answer::bulk(self.client_list(who)),
-            ["CLIENT", "SETNAME", _] => Answer::OK,
+            ["CLIENT", "SETNAME", name] => {
+                if let Some(conn) = self.servers[who].conns.get_mut(&conn) {
+                    conn.name = Some((*name).to_owned());
+                }
+                Answer::OK
+            }
             ["CLIENT", "KILL", "ID", id] => {
                 let id: u64 = id.parse().unwrap();
                 self.close(who, |other| other == id);
+                self.marks.push("order link: closes those of the past");
                 Answer::Integer(1)
             }
             ["CLIENT", "KILL", "TYPE", kind] => {
@@ -208,12 +214,8 @@ impl Fleet {
         let mut text = String::new();
         let server = &self.servers[who];
         for (id, conn) in &server.conns {
-            let (node, address) = (conn.owner.node, server.address);
-            let name = match conn.name {
-                ConnName::Orders(term) => format!("cfgserver-{node:08}/{address}-leader-{term}"),
-                ConnName::Settings(term) => format!("cfgserver-{node:08}/{address}/settings-leader-{term}"),
-                ConnName::Other => format!("cfgserver-{node:08}-probe"),
-            };
+            let probe = || format!("cfgserver-{:08}-probe", conn.owner.node);
+            let name = conn.name.clone().unwrap_or_else(probe);
             text.push_str(&format!("id={id} addr=10.9.9.9:1 name={name} age=1 cmd=info\n"));
         }
         text

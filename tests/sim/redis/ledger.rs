@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use cfgserver_model::{Fork, LossCount};
+
 use super::{Fleet, Index, Keys, Replica};
 
 /// A replication stream, and an offset in it.
@@ -124,6 +126,31 @@ impl Fleet {
     /// The writes that `holder` has and `who` lacks.
     pub(crate) fn missed_writes(&self, who: Index, holder: Index) -> Option<Span> {
         self.writes_only_on(holder, std::iter::once(who))
+    }
+
+    /// Counts the writes that PSYNC would return from `fork` on, or fails where Redis would demand a full resync.
+    pub(crate) fn writes_since(&self, who: Index, fork: &Fork) -> Result<LossCount, String> {
+        let (server, end) = (&self.servers[who], self.position(who));
+        if !server.has_backlog {
+            return Err("it keeps no replication backlog".to_owned());
+        }
+        // The reader compares the offset in INFO before it sends PSYNC.
+        if end.1 < fork.first {
+            return Ok(LossCount::default());
+        }
+        let stream = u32::from_str_radix(&fork.replid, 16).ok();
+        let is_second = stream == server.second_lineage && fork.first <= server.second_offset + 1;
+        if stream != Some(server.lineage) && !is_second {
+            return Err("it demands a full resync".to_owned());
+        }
+        let is_returned = |(_, write): &&(u64, Position)| write.1 >= fork.first && self.holds(end, *write);
+        let writes = self.ledger.writes.iter().filter(is_returned).count() as u64;
+        Ok(LossCount {
+            writes,
+            keys: writes,
+            bytes: end.1 + 1 - fork.first,
+            at_least: false,
+        })
     }
 
     /// The writes of which an instance has the last copy.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cfgserver_model::{Address, NodeId, RunId, Term};
+use cfgserver_model::{Address, NodeId, RunId};
 
 use super::{Index, Keeping};
 
@@ -121,22 +121,13 @@ pub(crate) struct Copied {
 #[derive(Clone, Debug)]
 pub(crate) struct Conn {
     pub(crate) owner: Owner,
-    pub(crate) name: ConnName,
+    /// Set by CLIENT SETNAME.
+    pub(crate) name: Option<String>,
     /// Bytes of it were lost on the way: nothing that comes after them is read.
     pub(crate) dead: bool,
     /// Requests that it has not read yet, and whether the other side has closed it after them.
     pub(crate) on_the_way: u32,
     pub(crate) is_left: bool,
-}
-
-/// The name that a node gives a connection (CLIENT SETNAME).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ConnName {
-    /// The leader of a term gives orders on it.
-    Orders(Term),
-    /// The leader changes settings or keys on it.
-    Settings(Term),
-    Other,
 }
 
 /// Whose connection it is.

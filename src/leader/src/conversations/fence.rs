@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use cfgserver_failover::detection::explained;
-use cfgserver_failover::planner::Order;
 use cfgserver_model::defects::{self, Mutation};
 use cfgserver_model::resp::Reply;
 use cfgserver_model::{InstanceInfo, RunId};
 use cfgserver_state::State;
 
-use crate::conversations::{InstanceConnection, LeaderContext, OrderConnection, OrderError, Request, UnderWay};
+use crate::conversations::{InstanceConnection, LeaderContext, OrderError, Request, UnderWay};
 
 /// What must hold while a conversation changes something. Right before each write it is checked that the connection leads to
 /// the process that is meant, that the change is still wanted, that this cluster gives orders, and that this node leads.
@@ -54,17 +53,6 @@ impl Fence<'_> {
     ) -> Result<(), OrderError> {
         let replies = self.send(connection, requests).await?;
         first_refusal(&replies).map_or(Ok(()), |text| Err(OrderError::Refused(text)))
-    }
-
-    pub async fn order(
-        &self,
-        connection: &mut dyn OrderConnection,
-        order: &Order,
-    ) -> Result<Option<InstanceInfo>, OrderError> {
-        let _under_way = UnderWay::new(self.context);
-        // A node of a Redis Cluster refuses REPLICAOF, but it would hold its clients back.
-        let may_write = |facts: &InstanceInfo| !facts.cluster_enabled && self.may_write(facts);
-        connection.execute(order, self.process, &may_write, self.limit).await
     }
 
     /// An error names another process, which says more than that nothing may be written.

@@ -27,27 +27,33 @@ const HOLD_MS: Age = 10_000;
 
 /// Whether writes are held back, and have to go on after the order.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Writes {
+pub(super) enum Writes {
     Held,
     GoOn,
 }
 
 /// An instance that is about to copy the primary.
-pub struct Leaving<'a> {
-    pub group: &'a Arc<Group>,
-    pub address: Address,
+pub(super) struct Leaving<'a> {
+    pub(super) group: &'a Arc<Group>,
+    pub(super) address: Address,
     /// That of the order which is to follow.
-    pub fence: Fence<'a>,
+    pub(super) fence: Fence<'a>,
 }
 
 impl Leaving<'_> {
     /// Finds out what the instance has alone by the last INFO on `connection`, and commits it.
-    pub async fn account(&self, connection: &mut dyn OrderConnection) -> Writes {
+    pub(super) async fn account(&self, connection: &mut dyn OrderConnection) -> Writes {
         let context = self.fence.context;
         let facts = connection.facts().clone();
         let is_kept = context.state().header().level >= FORKS_LEVEL;
-        if self.is_new() || !is_kept || !self.fence.may_write(&facts) {
+        if !self.fence.may_write(&facts) {
             return Writes::GoOn;
+        }
+        if self.is_new() || !is_kept {
+            // Nothing is recorded. The pause still keeps clients from writing between the fence's check and the order.
+            let may_pause = facts.role == Role::Primary && facts.release.pauses_writes();
+            let is_held = may_pause && self.hold(connection).await.is_ok();
+            return if is_held { Writes::Held } else { Writes::GoOn };
         }
         let primary = context.sightings().sighting(self.group.id, self.group.primary);
         let primary = primary.and_then(|sighting| sighting.facts);
@@ -235,7 +241,7 @@ impl Leaving<'_> {
 }
 
 /// Lets clients write again. They find a replica, unless the order failed.
-pub async fn let_go_on(connection: &mut dyn OrderConnection, process: &RunId) {
+pub(super) async fn let_go_on(connection: &mut dyn OrderConnection, process: &RunId) {
     if connection.facts().run_id == *process {
         // The pause ends by itself.
         let unpause = [request(["CLIENT", "UNPAUSE"])];

@@ -2,6 +2,7 @@
 //! (`crate::leadership`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -10,10 +11,8 @@ use cfgserver_model::{Address, Group, InstanceInfo, InstanceLogin, Role, RunId, 
 use cfgserver_state::State;
 use tracing::{debug, info, warn};
 
-use crate::conversations::{
-    Fence, LeaderContext, Leaving, LinkError, OrderConnection, OrderError, UnderWay, Writes, give_way, let_go_on,
-    may_act,
-};
+use crate::conversations::lost_writes::{Leaving, Writes, let_go_on};
+use crate::conversations::{Fence, LeaderContext, LinkError, OrderConnection, OrderError, UnderWay, give_way, may_act};
 use crate::leadership::{ConnectionId, Job, News, Owner};
 
 /// Longest wait for a connection, its INFO included.
@@ -99,25 +98,12 @@ async fn give(
     run_id: &RunId,
     order: Order,
 ) -> Result<Option<InstanceInfo>, OrderFault> {
-    // A hand-over waits for all of it: also for clients that can write again.
+    // A hand-over of leadership also waits for the entry that `may_act` may commit.
     let _under_way = UnderWay::new(context);
     let state = context.state();
-    let known = state.group(id.group);
-    if let Some(group) = known
-        && !may_act(context, group).await
-    {
+    let group = state.group(id.group).ok_or(OrderFault::LeaseLost)?;
+    if !may_act(context, group).await {
         return Err(OrderFault::LeaseLost);
-    }
-    let group = known.map_or_else(|| id.group.to_string(), |group| group.name.to_string());
-    // Of the group as the order was planned: the history has what changed there.
-    let revision = known.map_or(0, |group| group.version);
-    info!(target: "cfgserver::control", %group, revision, address = %id.address, %order, "order");
-    // Its role may have changed since it was read last. A former primary gets its order even if INFO fails.
-    if matches!(order, Order::Follow { .. } | Order::Hold)
-        && let Err(error) = connection.refresh(READ_LIMIT).await
-        && order.is_for_replicas()
-    {
-        return Err(order_fault(&error));
     }
     let fence = Fence {
         context,
@@ -128,13 +114,36 @@ async fn give(
         },
         limit: Fence::ORDER_LIMIT,
     };
-    let leaving = known.map(|group| Leaving {
-        group,
-        address: id.address,
-        fence,
-    });
-    let writes = match (leaving, &order) {
-        (Some(leaving), Order::Follow { .. }) => leaving.account(connection).await,
+    let sent = send_order(fence, term, (group, id.address), connection, &order).await;
+    sent.map_err(|error| order_fault(&error))
+}
+
+/// Sends an order to an instance of `group`, or to one that is joining or has left it. Returns the INFO after the order.
+///
+/// An instance that is about to replicate from another one may lose data. So its writes are paused and counted first, and
+/// resumed afterwards, whatever the outcome.
+pub(super) async fn send_order(
+    fence: Fence<'_>,
+    term: Term,
+    (group, address): (&Arc<Group>, Address),
+    connection: &mut dyn OrderConnection,
+    order: &Order,
+) -> Result<Option<InstanceInfo>, OrderError> {
+    let (context, run_id) = (fence.context, fence.process);
+    // A hand-over of leadership waits for all of this, until clients can write again.
+    let _under_way = UnderWay::new(context);
+    // The revision on which the order was planned, to look it up in the history.
+    let (name, revision) = (&group.name, group.version);
+    info!(target: "cfgserver::control", group = %name, revision, %address, %order, "order");
+    // Role and keys may have changed since the last INFO. A former primary gets its order even if INFO fails.
+    if matches!(order, Order::Follow { .. } | Order::Hold)
+        && let Err(error) = connection.refresh(READ_LIMIT).await
+        && order.is_for_replicas()
+    {
+        return Err(error);
+    }
+    let writes = match order {
+        Order::Follow { .. } => Leaving { group, address, fence }.account(connection).await,
         _ => Writes::GoOn,
     };
     let given = AtomicBool::new(false);
@@ -142,29 +151,25 @@ async fn give(
         let may_write = fence.may_write(facts);
         if may_write {
             let repeated = given.swap(true, Ordering::Relaxed);
-            debug!(
-                target: "cfgserver::order", group = id.group.0, term, address = %id.address, %run_id, %order, repeated, "leaves"
-            );
-            context.order_leaves(&order);
+            debug!(target: "cfgserver::order", group = group.id.0, term, %address, %run_id, %order, repeated, "leaves");
+            context.order_leaves(order);
         }
         may_write
     };
-    let result = connection.execute(&order, run_id, &may_leave, Fence::ORDER_LIMIT).await;
+    let result = connection.execute(order, run_id, &may_leave, fence.limit).await;
     if writes == Writes::Held {
         let_go_on(connection, run_id).await;
     }
     match &result {
         Ok(_) => {
-            info!(target: "cfgserver::control", %group, revision, address = %id.address, %order, "order carried out");
-            context.order_carried_out(&order);
+            info!(target: "cfgserver::control", group = %name, revision, %address, %order, "order carried out");
+            context.order_carried_out(order);
         }
         Err(error) => {
-            warn!(
-                target: "cfgserver::control", %group, revision, address = %id.address, %order, %error, "order failed"
-            );
+            warn!(target: "cfgserver::control", group = %name, revision, %address, %order, %error, "order failed");
         }
     }
-    result.map_err(|error| order_fault(&error))
+    result
 }
 
 /// *One leader orders*: whether the group still wants an order, by the state, the sightings and the last INFO of this moment.

@@ -5,15 +5,13 @@
 use std::time::Duration;
 
 use cfgserver_failover::detection::{AskError, parse_info};
-use cfgserver_failover::planner::Order;
 use cfgserver_model::resp::{Reply, request};
 use cfgserver_model::{InstanceInfo, InstanceLogin, Term};
 use cfgserver_state::State;
 
+use crate::conversations::orders::send_order;
 use crate::conversations::rollout::read_settings;
-use crate::conversations::{
-    Fence, LeaderContext, Leaving, OrderConnection, OrderError, Request, Writes, access, let_go_on, may_act,
-};
+use crate::conversations::{Fence, LeaderContext, OrderConnection, OrderError, Request, access, may_act};
 use crate::planned_work::{Admission, StaleReads, Visit, VisitOrder, may_order, setting_value};
 use crate::rollout::{Difference, wanted};
 
@@ -42,7 +40,7 @@ pub async fn visit(context: &dyn LeaderContext, term: Term, visit: &Visit) -> Re
     };
     if let Err(error) = &done {
         let (group, address) = (&group.name, visit.address);
-        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "order failed");
+        tracing::warn!(target: "cfgserver::control", %group, %address, order = ?visit.order, error = error.to_string(), "visit failed");
     }
     done
 }
@@ -76,7 +74,10 @@ async fn turn(
     };
     let (group, address) = (visit.group, login.address);
     let stale_reads = stale_reads(context, login.clone()).await;
-    let is_wanted = |state: &State, facts: &InstanceInfo| may_order(state, visit, facts, context.times().wall);
+    // A node of a Redis Cluster refuses REPLICAOF, but it would pause its clients.
+    let is_wanted = |state: &State, facts: &InstanceInfo| {
+        !facts.cluster_enabled && may_order(state, visit, facts, context.times().wall)
+    };
     let fence = Fence {
         context,
         process,
@@ -112,35 +113,10 @@ async fn turn(
             done => done?,
         }
     }
-    // What clients have written to a former member is deleted when it copies the group again.
+    let order = visit.order.to_order(connection.facts(), stale_reads);
     let state = context.state();
-    let mut writes = Writes::GoOn;
-    if let Some(group) = state.group(visit.group) {
-        let leaving = Leaving { group, address, fence };
-        writes = leaving.account(connection.as_mut()).await;
-    }
-    // Clients may have written since the connection was opened, and not every Redis can hold them back.
-    connection.refresh(LOOK_LIMIT).await?;
-    let mut found = None;
-    for order in visit.order.orders(connection.facts(), stale_reads) {
-        if matches!(order, Order::Follow { .. }) {
-            tracing::info!(target: "cfgserver::control", %group, %address, %order, "order to an instance that is no member");
-        }
-        let done = match order {
-            // It is turned by then, and the pause ends whatever has changed.
-            Order::Unpause => connection.execute(&order, process, &|_| true, LOOK_LIMIT).await,
-            _ => fence.order(connection.as_mut(), &order).await,
-        };
-        match (order, done) {
-            (Order::Follow { .. }, done) => found = done?,
-            // It may not be allowed to this user.
-            (Order::Unpause, _) | (_, Ok(_) | Err(OrderError::Refused(_))) => {}
-            (_, Err(error)) => return Err(error),
-        }
-    }
-    if writes == Writes::Held {
-        let_go_on(connection.as_mut(), process).await;
-    }
+    let (group, order) = state.group(group).zip(order).ok_or(OrderError::LeaseLost)?;
+    let found = send_order(fence, term, (group, address), connection.as_mut(), &order).await?;
     found.ok_or(OrderError::Refused("no INFO after the order".to_owned()))
 }
 

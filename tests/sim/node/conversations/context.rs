@@ -10,7 +10,7 @@ use std::time::Duration;
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::KnownSettings;
-use cfgserver_model::{Address, By, GroupId, HostName, Instant, NodeId, Sighting, Sightings, Term, Times};
+use cfgserver_model::{Address, By, Fork, GroupId, HostName, Instant, LossCount, NodeId, Sighting, Sightings, Term, Times};
 use cfgserver_redis_cluster::KnownClusters;
 use cfgserver_state::keepers::Keepers;
 use cfgserver_state::proxies::Registry;
@@ -20,7 +20,6 @@ use tokio::sync::oneshot;
 
 use super::sockets::{Given, ReplyAnswer, Socket};
 use super::wires::{Open, Wires};
-use crate::redis::ConnName;
 
 /// What a node was when its tasks went on last.
 #[derive(Default)]
@@ -40,7 +39,6 @@ pub(super) enum Wish {
     Propose(Command, Waiting<Result<WriteReply, WriteError>>),
     Connect {
         address: Address,
-        name: ConnName,
         answer: Waiting<Result<Open, LinkError>>,
     },
     Write {
@@ -48,6 +46,12 @@ pub(super) enum Wish {
         requests: Vec<Request>,
         order: Option<Given>,
         answer: ReplyAnswer,
+    },
+    /// Counts the writes in an instance's replication stream from a fork on.
+    ReadStream {
+        address: Address,
+        fork: Fork,
+        answer: Waiting<Result<LossCount, String>>,
     },
     Close(Socket),
     RefreshInfo(GroupId),
@@ -118,6 +122,12 @@ impl Wishes {
         let (answer, answered) = Waiting::new();
         self.push(wish(answer));
         Box::pin(async move { answered.await.ok() })
+    }
+
+    pub(super) fn sleep(&self, time: Duration) -> BoxFuture<'static, ()> {
+        let ms = time.as_millis() as u64;
+        let slept = self.ask(|answer: Waiting<()>| Wish::Sleep(ms, answer.with(())));
+        Box::pin(async move { slept.await.unwrap_or_default() })
     }
 }
 
@@ -233,9 +243,7 @@ impl LeaderContext for Context {
     }
 
     fn sleep(&self, time: Duration) -> BoxFuture<'static, ()> {
-        let ms = time.as_millis() as u64;
-        let slept = self.wishes.ask(|answer: Waiting<()>| Wish::Sleep(ms, answer.with(())));
-        Box::pin(async move { slept.await.unwrap_or_default() })
+        self.wishes.sleep(time)
     }
 
     fn links(&self) -> &dyn OrderLinks {

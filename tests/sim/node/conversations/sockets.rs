@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{LinkError, Request};
-use cfgserver_model::{Address, RunId};
+use cfgserver_model::{Address, Fork, LossCount, RunId};
 use cfgserver_redis::Answer as Reply;
 
 use super::context::Waiting;
@@ -14,10 +14,12 @@ use crate::core::Core;
 use crate::event::{Event, Reached};
 use crate::fact::Fact;
 use crate::node::Node;
-use crate::redis::{ConnName, Index, Owner};
+use crate::redis::{Index, Owner};
 
 /// Longest time for a connection; what it is for has a shorter limit.
 const CONNECT_MS: u64 = 5_000;
+/// A node gives up reading a replication stream after this time.
+const READ_STREAM_MS: u64 = 3_000;
 
 /// An open connection to a process.
 #[derive(Clone, Copy, Debug)]
@@ -67,14 +69,14 @@ impl Node {
         &self,
         core: &mut Core,
         task: TaskId,
-        (address, name): (Address, ConnName),
+        address: Address,
         answer: Waiting<Result<Open, LinkError>>,
     ) {
         let owner = Owner {
             node: self.id,
             life: self.life,
         };
-        let (reached, ms) = core.reach(owner, address, CONNECT_MS, name);
+        let (reached, ms) = core.reach(owner, address, CONNECT_MS);
         let opened = match reached {
             Reached::Open { server, conn } => {
                 let starts = core.fleet.servers[server].starts;
@@ -84,6 +86,33 @@ impl Node {
             Reached::TimedOut => Err(LinkError::TimedOut),
         };
         let answer = answer.with(opened);
+        core.after(ms, Event::TaskGoesOn { task, answer });
+    }
+
+    /// Reads an instance's replication stream, as a replica would, and counts the writes from `fork` on.
+    pub(super) fn read_stream(
+        &self,
+        core: &mut Core,
+        task: TaskId,
+        address: Address,
+        fork: &Fork,
+        answer: Waiting<Result<LossCount, String>>,
+    ) {
+        let is_reachable = |server: &Index| {
+            let instance = &core.fleet.servers[*server];
+            let responds = instance.alive() && !instance.hung(core.now);
+            responds && core.goes_to(self.id, *server) && core.comes_from(self.id, *server)
+        };
+        let (count, ms) = match core.server_at(address).filter(is_reachable) {
+            Some(server) => (core.fleet.writes_since(server, fork), core.delay() + core.delay()),
+            None => (Err(LinkError::TimedOut.to_string()), READ_STREAM_MS),
+        };
+        core.coverage.mark(match &count {
+            Ok(LossCount { writes: 0, .. }) => "lost writes: none",
+            Ok(_) => "lost writes: counted",
+            Err(_) => "lost writes: unreadable",
+        });
+        let answer = answer.with(count);
         core.after(ms, Event::TaskGoesOn { task, answer });
     }
 
@@ -133,6 +162,9 @@ impl Node {
         let Some(given) = given else { return 0 };
         let (order, applied) = (given.order.clone(), self.state.clone());
         core.coverage.mark(order_name(&order));
+        if given.repeated {
+            core.coverage.mark("order: parts left out");
+        }
         match purpose {
             Purpose::Orders(id) => {
                 core.tell_node(self.id, || format!("orders {}: {order}", id.address));

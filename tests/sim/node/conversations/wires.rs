@@ -1,29 +1,124 @@
-//! Connections of conversations: `redis::OrderLink` and `redis::SettingsLink` without sockets.
+//! The simulated transport under the product's own `OrderLink` and `SettingsLink`.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use cfgserver_failover::detection::{InfoError, parse_info};
+use bytes::Bytes;
 use cfgserver_failover::planner::Order;
 use cfgserver_leader::conversations::{
-    InstanceConnection, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
+    InstanceConnection, Leaver, LinkError, MayWrite, OrderConnection, OrderError, OrderLinks, Request,
 };
-use cfgserver_model::{Address, InstanceInfo, InstanceLogin, NodeId, OwnCluster, RunId, Term};
-use cfgserver_redis::{Answer as Reply, LeaderName, OrderRequests, Reading, request, stale_leader_connections};
-use futures_util::future::{BoxFuture, Either, select};
+use cfgserver_model::resp::Reply;
+use cfgserver_model::{Address, InstanceInfo, InstanceLogin, LossCount, NodeId, OwnCluster, RunId, SavedWrites, Term};
+use cfgserver_redis::{LeaderName, OrderLink, Pipeline, SettingsLink, Transport, call, with_timeout};
+use futures_util::future::BoxFuture;
 
-use super::context::{Waiting, Wish, Wishes};
+use super::context::{Wish, Wishes};
 use super::sockets::{Given, Socket};
 use crate::node::my_id;
-use crate::redis::ConnName;
 
+/// The connections of one simulated leader.
 #[derive(Clone)]
 pub(super) struct Wires {
     pub(super) node: NodeId,
     pub(super) wishes: Arc<Wishes>,
 }
 
-/// An open connection. Closed when it is dropped.
+impl Wires {
+    fn route(&self, address: Address) -> Route {
+        Route {
+            address,
+            wishes: self.wishes.clone(),
+            next_order: Arc::default(),
+        }
+    }
+
+    fn name(&self, instance: Address, term: Term) -> LeaderName {
+        LeaderName {
+            node: my_id(self.node),
+            term,
+            instance,
+            cluster: OwnCluster::default(),
+        }
+    }
+}
+
+impl OrderLinks for Wires {
+    fn open(
+        &self,
+        to: InstanceLogin,
+        term: Term,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn OrderConnection>, OrderError>> {
+        let (route, name) = (self.route(to.address), self.name(to.address, term));
+        Box::pin(async move {
+            let link = OrderLink::open(&route, name, limit).await?;
+            Ok(Box::new(ObservedOrderLink { link, route }) as Box<_>)
+        })
+    }
+
+    fn open_beside(
+        &self,
+        to: InstanceLogin,
+        term: Term,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
+        let (route, name) = (self.route(to.address), self.name(to.address, term));
+        Box::pin(async move { Ok(Box::new(SettingsLink::open(&route, &name, limit).await?) as Box<_>) })
+    }
+
+    fn ask(
+        &self,
+        to: InstanceLogin,
+        requests: Vec<Request>,
+        limit: Duration,
+    ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
+        let route = self.route(to.address);
+        Box::pin(async move {
+            let mut link = with_timeout(&route, limit, async { Ok(route.connect().await?) }).await?;
+            call(&route, &mut link, &requests, limit).await
+        })
+    }
+
+    fn own_writes(&self, leaver: Leaver) -> BoxFuture<'static, (Result<LossCount, String>, Option<SavedWrites>)> {
+        let (address, fork) = (leaver.login.address, leaver.fork);
+        let count = self.wishes.ask(|answer| Wish::ReadStream { address, fork, answer });
+        Box::pin(async move { (count.await.unwrap_or_else(|| Err(LinkError::Closed.to_string())), None) })
+    }
+}
+
+/// The path from a leader to one instance.
+#[derive(Clone)]
+struct Route {
+    address: Address,
+    wishes: Arc<Wishes>,
+    /// The order that the next write carries.
+    next_order: Arc<Mutex<Option<Given>>>,
+}
+
+impl Transport for Route {
+    type Connection = Connection;
+
+    async fn connect(&self) -> Result<Connection, LinkError> {
+        let address = self.address;
+        let connected = self.wishes.ask(|answer| Wish::Connect { address, answer }).await;
+        Ok(Connection {
+            open: connected.unwrap_or(Err(LinkError::Closed))?,
+            next_order: self.next_order.clone(),
+            queued: Vec::new(),
+            replies: VecDeque::new(),
+            failed: None,
+        })
+    }
+
+    async fn sleep(&self, time: Duration) {
+        self.wishes.sleep(time).await;
+    }
+}
+
+/// An open socket. Closed when it is dropped.
 pub(super) struct Open {
     pub(super) socket: Socket,
     pub(super) wishes: Arc<Wishes>,
@@ -35,193 +130,81 @@ impl Drop for Open {
     }
 }
 
-impl Open {
-    /// Writes requests, and waits for the replies for ever.
-    async fn write(&self, requests: Vec<Request>, order: Option<Given>) -> Result<Vec<Reply>, OrderError> {
-        let socket = self.socket;
+type LineFilter = fn(&[u8]) -> bool;
+
+struct Connection {
+    open: Open,
+    next_order: Arc<Mutex<Option<Given>>>,
+    queued: Vec<(Request, Option<LineFilter>)>,
+    replies: VecDeque<Reply>,
+    failed: Option<LinkError>,
+}
+
+impl Connection {
+    /// Writes the queued requests, and waits for all their replies.
+    async fn flush(&mut self) -> Result<(), LinkError> {
+        let (requests, filters): (_, Vec<_>) = std::mem::take(&mut self.queued).into_iter().unzip();
+        let order = self.next_order.lock().unwrap().take();
+        let (wishes, socket, is_order) = (&self.open.wishes, self.open.socket, order.is_some());
         let write = |answer| Wish::Write {
             socket,
             requests,
             order,
             answer,
         };
-        let written = self.wishes.ask(write).await;
-        Ok(written.unwrap_or(Err(LinkError::Closed))?)
-    }
-}
-
-/// An order connection or a settings connection of a leader.
-struct Wire {
-    wires: Wires,
-    address: Address,
-    term: Term,
-    open: Open,
-    facts: InstanceInfo,
-    /// Replies may still come: nothing else goes over it.
-    failed: Option<LinkError>,
-}
-
-fn facts(info: Option<&Reply>) -> Result<InstanceInfo, OrderError> {
-    match info {
-        Some(Reply::Bulk(text)) => Ok(parse_info(text)?),
-        _ => Err(OrderError::Info(InfoError::NoRole)),
-    }
-}
-
-impl Wires {
-    async fn within<T>(
-        &self,
-        limit: Duration,
-        work: impl Future<Output = Result<T, OrderError>> + Send,
-    ) -> Result<T, OrderError> {
-        let ms = limit.as_millis() as u64;
-        let slept = self.wishes.ask(|answer: Waiting<()>| Wish::Sleep(ms, answer.with(())));
-        match select(Box::pin(work), slept).await {
-            Either::Left((done, _)) => done,
-            Either::Right(_) => Err(LinkError::TimedOut.into()),
+        let written = wishes.ask(write).await.unwrap_or(Err(LinkError::Closed));
+        if is_order && written == Err(LinkError::Closed) {
+            wishes.push(Wish::Mark("order: connection closed under it"));
         }
-    }
-
-    async fn connect(&self, address: Address, name: ConnName) -> Result<Open, OrderError> {
-        let connect = |answer| Wish::Connect { address, name, answer };
-        let connected = self.wishes.ask(connect).await;
-        Ok(connected.unwrap_or(Err(LinkError::Closed))?)
-    }
-
-    /// Connects, closes connections of earlier leaders, and reads INFO.
-    async fn establish(&self, address: Address, term: Term, name: ConnName) -> Result<Wire, OrderError> {
-        let own = LeaderName {
-            node: my_id(self.node),
-            term,
-            instance: address,
-            cluster: OwnCluster::default(),
-        };
-        let open = self.connect(address, name).await?;
-        let asked = vec![request(["CLIENT", "LIST"]), request(["INFO"])];
-        let mut replies = open.write(asked, None).await?;
-        let list = replies.first();
-        let stale = list.map_or_else(Vec::new, |list| stale_leader_connections(list, &own, true));
-        if !stale.is_empty() {
-            self.wishes.push(Wish::Mark("order link: closes those of the past"));
-            let kill = |id: &u64| request(["CLIENT", "KILL", "ID", &id.to_string()]);
-            let requests = stale.iter().map(kill).chain([request(["INFO"])]);
-            replies = open.write(requests.collect(), None).await?;
-        }
-        Ok(Wire {
-            wires: self.clone(),
-            address,
-            term,
-            open,
-            facts: facts(replies.last())?,
-            failed: None,
-        })
-    }
-}
-
-impl OrderLinks for Wires {
-    fn open(
-        &self,
-        to: InstanceLogin,
-        term: Term,
-        limit: Duration,
-    ) -> BoxFuture<'static, Result<Box<dyn OrderConnection>, OrderError>> {
-        let wires = self.clone();
-        Box::pin(async move {
-            let establishing = wires.establish(to.address, term, ConnName::Orders(term));
-            Ok(Box::new(wires.within(limit, establishing).await?) as Box<_>)
-        })
-    }
-
-    fn open_beside(
-        &self,
-        to: InstanceLogin,
-        term: Term,
-        limit: Duration,
-    ) -> BoxFuture<'static, Result<Box<dyn InstanceConnection>, OrderError>> {
-        let wires = self.clone();
-        Box::pin(async move {
-            let establishing = wires.establish(to.address, term, ConnName::Settings(term));
-            Ok(Box::new(wires.within(limit, establishing).await?) as Box<_>)
-        })
-    }
-
-    fn ask(
-        &self,
-        to: InstanceLogin,
-        requests: Vec<Request>,
-        limit: Duration,
-    ) -> BoxFuture<'static, Result<Vec<Reply>, OrderError>> {
-        let wires = self.clone();
-        Box::pin(async move {
-            let asking = async {
-                let open = wires.connect(to.address, ConnName::Other).await?;
-                open.write(requests, None).await
-            };
-            wires.within(limit, asking).await
-        })
-    }
-}
-
-impl Wire {
-    async fn call(&mut self, requests: Vec<Request>, limit: Duration) -> Result<Vec<Reply>, OrderError> {
-        if let Some(error) = &self.failed {
-            return Err(error.clone().into());
-        }
-        let called = self.wires.within(limit, self.open.write(requests, None)).await;
-        self.keep_error(called)
-    }
-
-    fn keep_error<T>(&mut self, result: Result<T, OrderError>) -> Result<T, OrderError> {
-        if let Err(OrderError::Link(error)) = &result {
-            self.failed = Some(error.clone());
-        }
-        result
-    }
-
-    async fn carry_out(&mut self, order: &Order, may_write: MayWrite<'_>) -> Result<Option<InstanceInfo>, OrderError> {
-        let (mut form, mut repeated) = (order.form(self.facts.failing_over), false);
-        loop {
-            if !may_write(&self.facts) {
-                return Err(OrderError::LeaseLost);
+        let filtered = written?.into_iter().zip(filters).map(|reply| match reply {
+            (Reply::Bulk(list), Some(keep)) => {
+                let lines = list.split_inclusive(|byte| *byte == b'\n').filter(|line| keep(line));
+                Reply::Bulk(lines.flatten().copied().collect())
             }
-            let given = Given {
-                order: order.clone(),
-                process: self.facts.run_id.clone(),
-                source: self.facts.primary,
-                repeated,
-            };
-            let mut replies = match self.open.write(form.requests.clone(), Some(given)).await {
-                Err(OrderError::Link(LinkError::Closed)) => return self.look_again(order).await,
-                written => written?,
-            };
-            let facts = facts(replies.pop().as_ref()).ok();
-            self.facts = facts.clone().unwrap_or_else(|| self.facts.clone());
-            match form.read(&replies) {
-                Reading::Done => return Ok(facts),
-                Reading::Refused(text) => return Err(OrderError::Refused(text)),
-                Reading::Again { form: next, .. } => (form, repeated) = (next, true),
-            }
-            self.wires.wishes.push(Wish::Mark("order: parts left out"));
-        }
-    }
-
-    /// The connection ended under an order: INFO over a new one must tell.
-    async fn look_again(&mut self, order: &Order) -> Result<Option<InstanceInfo>, OrderError> {
-        let wires = self.wires.clone();
-        wires.wishes.push(Wish::Mark("order: connection closed under it"));
-        let expected = self.facts.run_id.clone();
-        let name = ConnName::Orders(self.term);
-        *self = wires.establish(self.address, self.term, name).await?;
-        if self.facts.run_id == expected && !order.shows_in(&self.facts) {
-            return Err(LinkError::Closed.into());
-        }
-        Ok(Some(self.facts.clone()))
+            (reply, _) => reply,
+        });
+        self.replies.extend(filtered);
+        Ok(())
     }
 }
 
-impl InstanceConnection for Wire {
+impl Pipeline for Connection {
+    fn queue(&mut self, request: &[Bytes]) {
+        self.queued.push((request.to_vec(), None));
+    }
+
+    fn queue_list(&mut self, request: &[Bytes], keep: LineFilter) {
+        self.queued.push((request.to_vec(), Some(keep)));
+    }
+
+    fn pending(&self) -> usize {
+        self.queued.len() + self.replies.len()
+    }
+
+    async fn next_reply(&mut self) -> Result<Reply, LinkError> {
+        if self.failed.is_none() && !self.queued.is_empty() {
+            self.failed = self.flush().await.err();
+        }
+        match &self.failed {
+            Some(error) => Err(error.clone()),
+            None => Ok(self.replies.pop_front().expect("a request is pending")),
+        }
+    }
+
+    fn poison(&mut self, error: LinkError) {
+        self.failed = Some(error);
+    }
+}
+
+/// Labels each write that carries an order, for the invariants.
+struct ObservedOrderLink {
+    link: OrderLink<Route>,
+    route: Route,
+}
+
+impl InstanceConnection for ObservedOrderLink {
     fn facts(&self) -> &InstanceInfo {
-        &self.facts
+        self.link.facts()
     }
 
     fn send<'a>(
@@ -230,22 +213,13 @@ impl InstanceConnection for Wire {
         may_write: MayWrite<'a>,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Vec<Reply>, OrderError>> {
-        Box::pin(async move {
-            if !may_write(&self.facts) {
-                return Err(OrderError::LeaseLost);
-            }
-            self.call(requests.to_vec(), limit).await
-        })
+        self.link.send(requests, may_write, limit)
     }
 }
 
-impl OrderConnection for Wire {
+impl OrderConnection for ObservedOrderLink {
     fn refresh(&mut self, limit: Duration) -> BoxFuture<'_, Result<InstanceInfo, OrderError>> {
-        Box::pin(async move {
-            let replies = self.call(vec![request(["INFO"])], limit).await?;
-            self.facts = facts(replies.last())?;
-            Ok(self.facts.clone())
-        })
+        self.link.refresh(limit)
     }
 
     fn execute<'a>(
@@ -256,16 +230,19 @@ impl OrderConnection for Wire {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Option<InstanceInfo>, OrderError>> {
         Box::pin(async move {
-            if self.facts.run_id != *expected {
-                let found = self.facts.run_id.clone();
-                return Err(OrderError::OtherProcess { found });
-            }
-            if let Some(error) = &self.failed {
-                return Err(error.clone().into());
-            }
-            let wires = self.wires.clone();
-            let done = wires.within(limit, self.carry_out(order, may_write)).await;
-            self.keep_error(done)
+            let (route, was_sent) = (&self.route, AtomicBool::new(false));
+            // The link checks the fence right before each write of the order.
+            let observe = |info: &InstanceInfo| {
+                let is_allowed = may_write(info);
+                *route.next_order.lock().unwrap() = is_allowed.then(|| Given {
+                    order: order.clone(),
+                    process: info.run_id.clone(),
+                    source: info.primary,
+                    repeated: was_sent.swap(true, Ordering::Relaxed),
+                });
+                is_allowed
+            };
+            self.link.execute(order, expected, &observe, limit).await
         })
     }
 }

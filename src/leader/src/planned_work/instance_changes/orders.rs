@@ -3,12 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use cfgserver_failover::planner::Order;
-use cfgserver_model::{Address, Age, InstanceInfo, Role, RunId};
+use cfgserver_model::{Address, InstanceInfo, Role, RunId};
 
 use super::VisitOrder;
-
-/// For so long at most clients of an instance that joins cannot write, while its last keys are looked for.
-const PAUSE_MS: Age = 1_000;
 
 /// Whether a replica serves reads while it has no link to its primary (`replica-serve-stale-data`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,30 +59,18 @@ impl VisitOrder {
         (joins_again && served_before()).then_some("yes")
     }
 
-    /// The orders, one after the other, for an instance with this INFO, which had `before` when it was asked. Writes are held
-    /// back before the last look at its keys, where Redis can do that (6.2).
-    pub fn orders(&self, facts: &InstanceInfo, before: StaleReads) -> Vec<Order> {
+    /// The order for an instance with this INFO, whose stale-reads setting was `before` when the visit began.
+    pub fn to_order(&self, facts: &InstanceInfo, before: StaleReads) -> Option<Order> {
         let (primary, leaves) = match self {
-            Self::Look => return Vec::new(),
+            Self::Look => return None,
             Self::Copy { from, .. } => (*from, false),
             Self::Detach { .. } => (nowhere(before), true),
         };
-        let was_primary = facts.role == Role::Primary;
-        let pause = Order::Pause { ms: PAUSE_MS };
-        let follow = Order::Follow {
+        Some(Order::Follow {
             primary,
             host: None,
-            disconnect_clients: was_primary || leaves,
-        };
-        let mut orders = vec![follow];
-        if was_primary && facts.failing_over.is_some() {
-            orders.insert(0, pause);
-        }
-        if was_primary {
-            // The pause would hold the first writes of its new primary back.
-            orders.push(Order::Unpause);
-        }
-        orders
+            disconnect_clients: facts.role == Role::Primary || leaves,
+        })
     }
 }
 
@@ -96,25 +81,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_are_held_back_only_on_a_master_that_can() {
+    fn only_the_clients_of_a_joining_master_are_disconnected() {
         let copy = VisitOrder::Copy {
             run_id: RunId::new("new"),
             from: ADDRESSES[0],
         };
-        let orders = |facts: &InstanceInfo| {
-            let orders = copy.orders(facts, StaleReads::Served);
-            orders.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
-        };
+        let order = |role| copy.to_order(&facts("new", role), StaleReads::Served).map(|order| order.to_string());
         let follow = format!("follow {}", ADDRESSES[0]);
-        let mut new = facts("new", Role::Primary);
-        new.failing_over = Some(false);
-        assert_eq!(
-            orders(&new),
-            format!("pause writes 1000 ms; {follow}, disconnect clients; unpause")
-        );
-        new.failing_over = None;
-        assert_eq!(orders(&new), format!("{follow}, disconnect clients; unpause"));
-        assert_eq!(orders(&facts("new", Role::Replica)), follow);
+        assert_eq!(order(Role::Primary), Some(format!("{follow}, disconnect clients")));
+        assert_eq!(order(Role::Replica), Some(follow));
     }
 
     #[test]
@@ -129,9 +104,8 @@ mod tests {
         assert_eq!(copy.stale_reads(&fresh), None);
         for (before, joined) in [(StaleReads::Served, Some("yes")), (StaleReads::Refused, None)] {
             assert_eq!(detach.stale_reads(&fresh), None);
-            let orders = detach.orders(&fresh, before);
-            let followed = orders.iter().find_map(|order| match order {
-                Order::Follow { primary, .. } => Some(*primary),
+            let followed = detach.to_order(&fresh, before).and_then(|order| match order {
+                Order::Follow { primary, .. } => Some(primary),
                 _ => None,
             });
             let mut detached = facts("new", Role::Replica);
