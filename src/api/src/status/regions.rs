@@ -107,6 +107,9 @@ impl<'a> RegionParts<'a> {
             row.elsewhere += part.elsewhere;
             row.ready += part.ready;
             row.away += part.away;
+            for (keeper, groups) in part.keepers {
+                *row.keepers.entry(keeper).or_default() += groups;
+            }
             if part.behind_bytes > row.behind_bytes {
                 (row.behind_bytes, row.behind_ms, row.furthest) = (part.behind_bytes, part.behind_ms, part.furthest);
             }
@@ -217,5 +220,27 @@ fn lag(
     Lag {
         bytes: shown.primary_offset.saturating_sub(has),
         ms: since.map_or(0, |since| at.since(since)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_groups_of_a_keeper_are_counted_over_all_batches() {
+        let batch = |groups| {
+            let mut batch = RegionParts::default();
+            batch
+                .rows
+                .entry("east")
+                .or_default()
+                .keepers
+                .insert("keeper".to_owned(), groups);
+            batch
+        };
+        let mut all = batch(50);
+        all.append(batch(7));
+        assert_eq!(all.rows["east"].keepers["keeper"], 57);
     }
 }
