@@ -1,331 +1,222 @@
-//! The control with fakes around it: an in-memory log with the real state machine, and instances in a map.
+//! The leader service: what it does with and without its lease, and when the state changes under a proposal.
 
 mod beside;
-mod fakes;
+mod failovers;
+mod harness;
 mod names;
-mod ports;
-mod real;
-mod waits;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
+use cfgserver_failover::detection::{VoteAck, VoteReport};
 use cfgserver_failover::planner::FailoverOptions;
+use cfgserver_io::lock;
 use cfgserver_leader::fleet::{Fleet, FleetGroup, FleetRequest};
 use cfgserver_leader::messages::{WriteError, WriteReply};
-use cfgserver_model::{EventKind, GroupName, NodeId, OwnSettings, Setting};
+use cfgserver_model::{GroupName, OwnSettings, Setting};
 use cfgserver_state::{Command, Outcome};
-use fakes::{TestedLeader, address};
+use harness::TestedLeader;
+
+use crate::servers::{SOON, Server, redis_is_missing};
 
 fn name(text: &str) -> GroupName {
     GroupName::new(text).unwrap()
 }
 
-/// A group `g` with primary 1 and replicas 2 and 3, learnt.
-async fn watched() -> TestedLeader {
-    let world = TestedLeader::start();
-    world.instance(1, None);
-    world.instance(2, Some(1));
-    world.instance(3, Some(1));
-    world.monitor("g", 1);
-    world.lead(1);
-    world
-        .until("all members are in sync on record", |state| {
-            let group = state.group_named("g").unwrap();
-            group.members.len() == 3 && group.members.values().all(|member| member.synced)
-        })
-        .await;
-    world
+async fn fail_over(leader: &TestedLeader, group: &str) -> Result<WriteReply, WriteError> {
+    leader.api.failover(name(group), FailoverOptions::default(), None).await
 }
 
-#[tokio::test]
-async fn a_dead_primary_is_replaced_and_told_in_order() {
-    let world = watched().await;
-    world.kill(1);
-    world.until_primary("g", 2).await;
-    world
-        .until("the failover is over", |state| {
-            state.group_named("g").unwrap().failover.is_none()
-        })
-        .await;
-    assert_eq!(world.follows(3), Some(address(2)));
-    let kinds = world.events();
-    let place = |what: &dyn Fn(&EventKind) -> bool| kinds.iter().position(what).expect("the event was told");
-    let outage = place(&|kind| matches!(kind, EventKind::Outage { .. }));
-    let selected = place(&|kind| matches!(kind, EventKind::SelectedReplica(_)));
-    let switch = place(&|kind| matches!(kind, EventKind::Switch { .. }));
-    let sent = place(&|kind| matches!(kind, EventKind::ReconfSent(_)));
-    let end = place(&|kind| matches!(kind, EventKind::FailoverEnd(_)));
-    assert!(outage < selected && selected < switch && switch < sent && sent < end);
+/// Another operator changes the failover timeout of `g` right before the next proposal that `selects` matches.
+fn interfere(leader: &TestedLeader, selects: fn(&Command) -> bool) {
+    let change = Command::Set {
+        name: name("g"),
+        settings: vec![Setting::FailoverTimeoutMs(60_000)],
+    };
+    *lock(&leader.cluster.interference) = Some((selects, change));
 }
 
-#[tokio::test]
-async fn no_promotion_goes_out_before_its_commit() {
-    let world = watched().await;
-    world.kill(1);
-    world.until_primary("g", 2).await;
-    let diary = world.diary();
-    let opened = diary.iter().position(|line| line == "commit open").expect("opened");
-    let promoted = diary.iter().position(|line| line == "promote 2").expect("promoted");
-    let switched = diary
-        .iter()
-        .position(|line| line == "commit complete")
-        .expect("completed");
-    assert!(opened < promoted && promoted < switched, "{diary:?}");
-}
-
-#[tokio::test]
-async fn an_operators_failover_is_answered_at_its_first_commit_and_pauses_writes_first() {
-    let world = watched().await;
-    let reply = world
-        .desk()
-        .failover(name("g"), FailoverOptions::default(), None)
-        .await
-        .unwrap();
-    assert!(matches!(
+/// Opens a switchover that cannot proceed, because the leader has no lease.
+async fn stall_switchover(leader: &TestedLeader) {
+    leader.cluster.lease.store(false, Ordering::SeqCst);
+    let reply = fail_over(leader, "g").await.unwrap();
+    let is_done = matches!(
         reply,
         WriteReply::Outcome {
             outcome: Outcome::Done { .. },
             ..
         }
-    ));
-    assert_eq!(
-        world.desk().failover(name("g"), FailoverOptions::default(), None).await,
-        Err(WriteError::InProgress)
     );
-    world.until_primary("g", 2).await;
-    let diary = world.diary();
-    let paused = diary.iter().position(|line| line == "pause 1").expect("paused");
-    let promoted = diary.iter().position(|line| line == "promote 2").expect("promoted");
-    assert!(paused < promoted, "{diary:?}");
-    world
-        .until("the old primary follows", |_| world.follows(1) == Some(address(2)))
-        .await;
-    world
-        .until("the failover is over", |state| {
-            state.group_named("g").unwrap().failover.is_none()
-        })
-        .await;
-    assert!(!world.state().group_named("g").unwrap().switches[0].automatic);
+    assert!(is_done, "{reply:?}");
+}
+
+/// Waits until an instance has a connection of a leader, or until it has none.
+async fn until_order_link(server: &Server, is_open: bool) {
+    let has_link = async || {
+        server
+            .call(["CLIENT", "LIST"])
+            .await
+            .as_text()
+            .unwrap()
+            .contains("-leader-")
+    };
+    let waiting = async {
+        while has_link().await != is_open {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    };
+    let waited = tokio::time::timeout(SOON, waiting).await;
+    assert!(waited.is_ok(), "order link open: {}", !is_open);
 }
 
 #[tokio::test]
-async fn refusals_of_a_failover_say_why() {
-    let world = watched().await;
-    assert_eq!(
-        world
-            .desk()
-            .failover(name("nobody"), FailoverOptions::default(), None)
-            .await,
-        Err(WriteError::NoSuchGroup)
-    );
-    world.kill(2);
-    world.kill(3);
-    world.until_down(&[2, 3]).await;
-    match world.desk().failover(name("g"), FailoverOptions::default(), None).await {
+async fn a_switchover_is_answered_at_its_first_commit_and_a_second_one_is_refused() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, _primary, replica) = TestedLeader::with_group().await;
+    stall_switchover(&leader).await;
+    assert_eq!(leader.api.reset(b"*".to_vec(), None).await, Err(WriteError::InProgress));
+    leader.cluster.lease.store(true, Ordering::SeqCst);
+    assert_eq!(fail_over(&leader, "g").await, Err(WriteError::InProgress));
+    leader.until_primary(replica.address).await;
+    assert!(!leader.group().switches[0].automatic);
+}
+
+#[tokio::test]
+async fn only_a_leader_with_its_lease_says_why_a_failover_is_refused() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, _primary, mut replica) = TestedLeader::with_group().await;
+    leader.kill(&mut replica);
+    leader.until_down(replica.address).await;
+    assert_eq!(fail_over(&leader, "nobody").await, Err(WriteError::NoSuchGroup));
+    match fail_over(&leader, "g").await {
         Err(WriteError::NoGoodReplica(reasons)) => {
-            assert_eq!(reasons.len(), 2);
-            assert!(reasons.iter().all(|(_, why)| why == "down"), "{reasons:?}");
+            assert!(matches!(&reasons[..], [(_, why)] if why == "down"), "{reasons:?}");
         }
         other => panic!("{other:?}"),
     }
-    world.follow(2);
-    assert_eq!(
-        world.desk().failover(name("g"), FailoverOptions::default(), None).await,
-        Err(WriteError::NoLeader)
-    );
+    leader.cluster.lease.store(false, Ordering::SeqCst);
+    assert_eq!(fail_over(&leader, "nobody").await, Err(WriteError::NoLeader));
+    assert_eq!(fail_over(&leader, "g").await, Err(WriteError::NoLeader));
+    leader.cluster.lease.store(true, Ordering::SeqCst);
+    leader.cluster.elect(2, 2);
+    assert_eq!(fail_over(&leader, "g").await, Err(WriteError::NoLeader));
 }
 
 #[tokio::test]
-async fn reset_forgets_the_unreachable_and_waits_for_no_failover() {
-    let world = watched().await;
-    world.kill(3);
-    world.until_down(&[3]).await;
-    let reply = world.desk().reset(b"g*".to_vec(), None).await.unwrap();
-    assert!(matches!(
+async fn reset_forgets_unreachable_members() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, primary, replica) = TestedLeader::with_group().await;
+    let mut second = Server::replica_of(&primary, &[]).await;
+    leader
+        .until_group("it is a member", |group| group.members.len() == 3)
+        .await;
+    leader.kill(&mut second);
+    leader.until_down(second.address).await;
+    let reply = leader.api.reset(b"g*".to_vec(), None).await.unwrap();
+    let is_counted = matches!(
         reply,
         WriteReply::Outcome {
             outcome: Outcome::Count(1),
             ..
         }
-    ));
-    let members: BTreeSet<_> = world
-        .state()
-        .group_named("g")
-        .unwrap()
-        .members
-        .keys()
-        .copied()
-        .collect();
-    assert_eq!(members, BTreeSet::from([address(1), address(2)]));
-    world.set_lease(false);
-    world
-        .desk()
-        .failover(name("g"), FailoverOptions::default(), None)
-        .await
-        .unwrap();
-    assert_eq!(
-        world.desk().reset(b"*".to_vec(), None).await,
-        Err(WriteError::InProgress)
     );
-}
-
-#[tokio::test]
-async fn without_the_lease_no_failover_is_refused_for_what_this_node_knows() {
-    let world = watched().await;
-    world.set_lease(false);
-    assert_eq!(
-        world
-            .desk()
-            .failover(name("nobody"), FailoverOptions::default(), None)
-            .await,
-        Err(WriteError::NoLeader)
-    );
-    world.kill(2);
-    world.kill(3);
-    world.until_down(&[2, 3]).await;
-    assert_eq!(
-        world.desk().failover(name("g"), FailoverOptions::default(), None).await,
-        Err(WriteError::NoLeader)
-    );
+    assert!(is_counted, "{reply:?}");
+    let members = [&primary, &replica, &second].map(|server| leader.group().members.contains_key(&server.address));
+    assert_eq!(members, [true, true, false]);
 }
 
 #[tokio::test]
 async fn without_the_lease_no_order_goes_out() {
-    let world = watched().await;
-    world.set_lease(false);
-    world.kill(1);
-    world
-        .until("the failover is open", |state| {
-            state.group_named("g").unwrap().failover.is_some()
-        })
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, mut primary, replica) = TestedLeader::with_group().await;
+    leader.cluster.lease.store(false, Ordering::SeqCst);
+    leader.kill(&mut primary);
+    leader
+        .until_group("the failover", |group| group.failover.is_some())
         .await;
-    world
-        .until("the fence was asked", |_| world.fence_refusals() >= 2)
-        .await;
-    assert!(!world.diary().iter().any(|line| line.starts_with("promote")));
-    world.set_lease(true);
-    world.until_primary("g", 2).await;
+    let refusals = || leader.cluster.lease_refusals.load(Ordering::SeqCst);
+    let before = refusals();
+    leader.until("the order is retried", |_| refusals() >= before + 3).await;
+    assert!(replica.says("role:slave").await);
+    leader.cluster.lease.store(true, Ordering::SeqCst);
+    leader.until_primary(replica.address).await;
 }
 
 #[tokio::test]
-async fn the_end_of_leadership_drops_links_and_orders() {
-    let world = watched().await;
-    world.stall_orders(true);
-    world.kill(1);
-    world
-        .until("an order is on its way", |_| world.orders_on_their_way() > 0)
-        .await;
-    assert!(world.open_links() > 0);
-    world.follow(2);
-    world
-        .until("links and orders are gone", |_| {
-            world.open_links() == 0 && world.orders_on_their_way() == 0
-        })
-        .await;
+async fn a_deposed_leader_closes_its_links_and_its_successor_continues_the_same_epoch() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, _primary, replica) = TestedLeader::with_group().await;
+    stall_switchover(&leader).await;
+    until_order_link(&replica, true).await;
+    leader.cluster.elect(2, 2);
+    until_order_link(&replica, false).await;
+    let epoch = leader.group().epoch;
+    leader.cluster.lease.store(true, Ordering::SeqCst);
+    leader.cluster.elect(1, 3);
+    leader.until_primary(replica.address).await;
+    assert_eq!(leader.group().config_epoch, epoch);
 }
 
 #[tokio::test]
-async fn a_group_that_is_removed_under_an_order_leaves_no_link_behind() {
-    let world = watched().await;
-    world.stall_orders(true);
-    world.kill(1);
-    world
-        .until("an order is on its way", |_| world.orders_on_their_way() > 0)
-        .await;
-    world.remove("g");
-    world.until("idle links are gone", |_| world.open_links() == 1).await;
-    world.stall_orders(false);
-    world.until("links are gone", |_| world.open_links() == 0).await;
-}
-
-#[tokio::test]
-async fn a_successor_goes_on_from_the_committed_stage() {
-    let world = watched().await;
-    world.stall_orders(true);
-    world.kill(1);
-    world
-        .until("the failover is open", |state| {
-            state.group_named("g").unwrap().failover.is_some()
-        })
-        .await;
-    world.follow(2);
-    world.until("links are gone", |_| world.open_links() == 0).await;
-    let epoch = world.state().group_named("g").unwrap().epoch;
-    world.stall_orders(false);
-    world.lead(3);
-    world.until_primary("g", 2).await;
-    assert_eq!(
-        world.state().group_named("g").unwrap().config_epoch,
-        epoch,
-        "no epoch was burnt"
-    );
+async fn a_group_that_is_removed_during_a_switchover_leaves_no_link_behind() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, primary, replica) = TestedLeader::with_group().await;
+    stall_switchover(&leader).await;
+    until_order_link(&replica, true).await;
+    leader.cluster.apply(Command::Remove { name: name("g") });
+    until_order_link(&replica, false).await;
+    until_order_link(&primary, false).await;
 }
 
 #[tokio::test]
 async fn votes_of_another_term_do_not_count() {
-    let world = watched().await;
-    let whole = world.report(true);
-    world.follow(2);
-    assert_eq!(
-        world.desk().votes(1, whole),
-        cfgserver_failover::detection::VoteAck::NotLeader
-    );
-    world.lead(5);
-    let refresh = world.report(false);
-    assert_eq!(
-        world.desk().votes(1, refresh),
-        cfgserver_failover::detection::VoteAck::WantWhole
-    );
-}
-
-#[tokio::test]
-async fn groups_fail_over_at_the_same_time() {
-    const GROUPS: u32 = 200;
-    let world = TestedLeader::start();
-    for group in 0..GROUPS {
-        world.instance(10 + group * 2, None);
-        world.instance(11 + group * 2, Some(10 + group * 2));
-        world.monitor(&format!("g{group}"), 10 + group * 2);
-    }
-    world.lead(1);
-    world
-        .until("all replicas are in sync on record", |state| {
-            let synced = |group: &cfgserver_model::Group| group.replicas().filter(|(_, member)| member.synced).count();
-            state.groups().all(|group| synced(group) == 1)
-        })
-        .await;
-    world.slow_log(20);
-    for group in 0..GROUPS {
-        world.kill(10 + group * 2);
-    }
-    world
-        .until("every group has switched", |state| {
-            state.groups().all(|group| group.config_epoch == 1)
-        })
-        .await;
-    let most = world.most_proposals_at_once();
-    assert!(most > GROUPS as usize / 4, "only {most} proposals at once");
+    let leader = TestedLeader::start();
+    let report = |sequence, whole| VoteReport {
+        sequence,
+        whole,
+        votes: Vec::new(),
+    };
+    leader.api.votes(2, report(1, true));
+    leader.cluster.elect(2, 2);
+    assert_eq!(leader.api.votes(2, report(2, true)), VoteAck::NotLeader);
+    leader.cluster.elect(1, 5);
+    assert_eq!(leader.api.votes(2, report(2, false)), VoteAck::WantWhole);
 }
 
 #[tokio::test]
 async fn a_proposal_that_came_too_late_is_planned_again() {
-    let world = watched().await;
-    world.before_next(|command| matches!(command, Command::OpenFailover { .. }), "g");
-    world.kill(1);
-    world.until_primary("g", 2).await;
-    let group = world.state().group_named("g").unwrap().clone();
-    assert_eq!(
-        group.config.failover_timeout_ms, 60_000,
-        "the change that came before was made"
-    );
-    assert_eq!(group.epoch, 1);
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, mut primary, replica) = TestedLeader::with_group().await;
+    interfere(&leader, |command| matches!(command, Command::OpenFailover { .. }));
+    leader.kill(&mut primary);
+    leader.until_primary(replica.address).await;
+    let group = leader.group();
+    assert_eq!((group.config.failover_timeout_ms, group.epoch), (60_000, 1));
 }
 
 #[tokio::test]
 async fn a_fleet_file_is_compared_again_if_its_group_changes_meanwhile() {
-    let world = watched().await;
-    world.raise();
-    world.before_next(|command| matches!(command, Command::ApplyFleet { .. }), "g");
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, _primary, _replica) = TestedLeader::with_group().await;
+    let level = cfgserver_state::LEVEL;
+    leader.cluster.apply(Command::Raise { level });
+    interfere(&leader, |command| matches!(command, Command::ApplyFleet { .. }));
     let own = OwnSettings {
         settings: vec![Setting::ParallelSyncs(2)],
         ..OwnSettings::default()
@@ -343,27 +234,10 @@ async fn a_fleet_file_is_compared_again_if_its_group_changes_meanwhile() {
         apply: true,
         ..FleetRequest::default()
     };
-    let applied = world.desk().fleet(request, None).await;
+    let applied = leader.api.fleet(request, None).await;
     assert!(matches!(applied, Ok(WriteReply::Told(_))), "{applied:?}");
-    let state = world.state();
-    let config = &state.group_named("g").unwrap().config;
+    assert!(lock(&leader.cluster.interference).is_none());
+    let config = &leader.group().config;
     // The first file of a group has all of its own settings: what was set meanwhile is inherited again.
     assert_eq!((config.parallel_syncs, config.failover_timeout_ms), (2, 180_000));
-}
-
-#[tokio::test]
-async fn leadership_goes_to_a_node_that_reaches_what_this_one_does_not() {
-    let world = watched().await;
-    world.kill(2);
-    world.kill(3);
-    world.until_down(&[2, 3]).await;
-    world.peer_reaches(2, &[2]);
-    world.kill(1);
-    world
-        .until("leadership was handed over", |_| {
-            world.handed_over_to() == Some(2 as NodeId)
-        })
-        .await;
-    assert_eq!(world.orders_on_their_way(), 0);
-    assert_eq!(world.open_links(), 0);
 }

@@ -1,49 +1,53 @@
 //! A restored cluster beside the one that its backup is of.
 
 use cfgserver_model::{PlannedWork, Standing};
+use cfgserver_redis::{Link, request};
 use cfgserver_state::{Command, PlannedWorkChange};
 
-use super::watched;
+use super::harness::TestedLeader;
+use crate::servers::{SOON, redis_is_missing};
 
-#[tokio::test]
-async fn a_restored_cluster_orders_nothing_before_it_is_told_to_act() {
-    let world = watched().await;
-    world.others_act("id=3 addr=10.9.9.9:5 name=cfgserver-bbbbbbbb-probe idle=0\n");
-    world.apply(&Command::Stand {
+async fn restore(leader: &TestedLeader, expected: Standing) {
+    leader.cluster.apply(Command::Stand {
         on: Standing::Acts,
         next: Standing::Watches { others: "".into() },
     });
-    let found = Standing::Watches {
-        others: "10.9.9.9".into(),
-    };
-    world
-        .until("the other cluster is found", |state| state.header().standing == found)
-        .await;
-    world.kill(1);
-    world
-        .until("the outage is known", |state| {
-            state.group_named("g").unwrap().outage.is_some()
-        })
-        .await;
-    assert_eq!(world.diary(), Vec::<String>::new(), "no failover, no order");
+    let is_settled = |state: &cfgserver_state::State| state.header().standing == expected;
+    leader.until("the search for other clusters", is_settled).await;
+}
+
+#[tokio::test]
+async fn a_restored_cluster_orders_nothing_before_it_is_told_to_act() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, mut primary, replica) = TestedLeader::with_group().await;
+    let mut other_cluster = Vec::new();
+    for server in [&primary, &replica] {
+        let mut link = Link::connect(&server.target(), SOON).await.unwrap();
+        let name = request(["CLIENT", "SETNAME", "cfgserver-bbbbbbbb-probe"]);
+        link.call(&[name], SOON).await.unwrap();
+        other_cluster.push(link);
+    }
+    let others = "127.0.0.1".into();
+    restore(&leader, Standing::Watches { others }).await;
+    leader.kill(&mut primary);
+    leader.until_group("the outage", |group| group.outage.is_some()).await;
+    assert!(replica.says("role:slave").await);
+    assert_eq!(leader.group().epoch, 0, "no failover was opened");
     let change = PlannedWorkChange::Switch(PlannedWork::On);
-    world.apply(&Command::Planned { change });
-    world.until_primary("g", 2).await;
+    leader.cluster.apply(Command::Planned { change });
+    leader.until_primary(replica.address).await;
 }
 
 #[tokio::test]
 async fn a_recovered_cluster_that_is_alone_acts_with_its_first_order() {
-    let world = watched().await;
-    world.apply(&Command::Stand {
-        on: Standing::Acts,
-        next: Standing::Watches { others: "".into() },
-    });
-    world
-        .until("no other cluster is there", |state| {
-            state.header().standing == Standing::Ready
-        })
-        .await;
-    world.kill(1);
-    world.until_primary("g", 2).await;
-    assert_eq!(world.state().header().standing, Standing::Acts);
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, mut primary, replica) = TestedLeader::with_group().await;
+    restore(&leader, Standing::Ready).await;
+    leader.kill(&mut primary);
+    leader.until_primary(replica.address).await;
+    assert_eq!(leader.state().header().standing, Standing::Acts);
 }

@@ -1,103 +1,81 @@
-//! Host names: MONITOR, and an instance that is found elsewhere.
+//! `SENTINEL MONITOR` with a host name.
 
+use cfgserver_io::lock;
 use cfgserver_leader::messages::{Monitoring, WriteError, WriteReply};
 use cfgserver_model::{HostName, Setting};
 use cfgserver_state::{Command, Outcome, Rejection, SharedSetting};
 
-use super::fakes::{TestedLeader, address};
+use super::harness::TestedLeader;
 use super::name;
+use crate::servers::{Server, redis_is_missing};
 
-fn wanted(group: &str, host: &str) -> Monitoring {
-    Monitoring {
+async fn monitor(leader: &TestedLeader, group: &str, host: &str, port: u16) -> Result<Outcome, WriteError> {
+    let request = Monitoring {
         name: name(group),
         host: HostName::new(host).unwrap(),
-        port: 6379,
+        port,
         quorum: 2,
         settings: vec![Setting::DownAfterMs(1_000)],
         configures: false,
-    }
-}
-
-async fn outcome(world: &TestedLeader, wanted: Monitoring) -> Outcome {
-    match world.desk().monitor(wanted, None).await {
-        Ok(WriteReply::Outcome { outcome, .. }) => outcome,
+    };
+    match leader.api.monitor(request, None).await? {
+        WriteReply::Outcome { outcome, .. } => Ok(outcome),
         other => panic!("{other:?}"),
     }
 }
 
-/// A group `g` of instance 1 alone, monitored by the name `redis-0`.
-async fn monitored() -> TestedLeader {
-    let world = TestedLeader::start();
-    world.instance(1, None);
-    world.host("redis-0", Some(1));
-    world.lead(1);
-    assert!(matches!(
-        outcome(&world, wanted("g", "redis-0")).await,
-        Outcome::Done { .. }
-    ));
-    world
-        .until("the primary is on record", |state| {
-            let group = state.group_named("g").unwrap();
-            group.primary_member().unwrap().synced
-        })
-        .await;
-    world
+fn resolve_hostnames(leader: &TestedLeader, is_on: bool) {
+    let settings = vec![SharedSetting::ResolveHostnames(is_on)];
+    leader.cluster.apply(Command::Share { settings });
+}
+
+/// A group `g` of one instance, monitored by the name `redis-0`.
+async fn monitored() -> (TestedLeader, Server) {
+    let (leader, server) = (TestedLeader::start(), Server::start(&[]).await);
+    resolve_hostnames(&leader, true);
+    lock(&leader.cluster.hosts).insert("redis-0".to_owned(), server.address.ip);
+    let outcome = monitor(&leader, "g", "redis-0", server.address.port).await;
+    assert!(matches!(outcome, Ok(Outcome::Done { .. })), "{outcome:?}");
+    (leader, server)
 }
 
 #[tokio::test]
 async fn a_name_is_monitored_at_the_address_that_it_has() {
-    let world = monitored().await;
-    let state = world.state();
-    let group = state.group_named("g").unwrap();
-    assert_eq!((group.primary, group.config.down_after_ms), (address(1), 1_000));
-    assert_eq!(group.hosts.get(&address(1)).unwrap().as_str(), "redis-0");
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, server) = monitored().await;
+    let group = leader.group();
+    assert_eq!((group.primary, group.config.down_after_ms), (server.address, 1_000));
+    assert_eq!(group.hosts.get(&server.address).unwrap().as_str(), "redis-0");
 }
 
 #[tokio::test]
-async fn a_name_that_nobody_has_is_refused_unless_the_group_knows_it() {
-    let world = monitored().await;
-    assert_eq!(
-        world.desk().monitor(wanted("h", "nobody"), None).await,
-        Err(WriteError::Unresolved)
-    );
-    assert!(world.state().group_named("h").is_none());
-    world.host("redis-0", None);
-    // Automation that repeats itself while DNS is away.
-    assert!(matches!(
-        outcome(&world, wanted("g", "redis-0")).await,
-        Outcome::Done { .. }
-    ));
-    world.host("other", Some(9));
-    let duplicate = Outcome::Rejected(Rejection::DuplicateName);
-    assert_eq!(outcome(&world, wanted("g", "other")).await, duplicate);
+async fn a_name_that_does_not_resolve_is_refused_unless_the_group_knows_it() {
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, server) = monitored().await;
+    let port = server.address.port;
+    assert_eq!(monitor(&leader, "h", "nobody", port).await, Err(WriteError::Unresolved));
+    assert!(leader.state().group_named("h").is_none());
+    // Automation that repeats its command while DNS is down.
+    lock(&leader.cluster.hosts).clear();
+    let repeated = monitor(&leader, "g", "redis-0", port).await;
+    assert!(matches!(repeated, Ok(Outcome::Done { .. })), "{repeated:?}");
+    let other = Server::start(&[]).await;
+    lock(&leader.cluster.hosts).insert("other".to_owned(), other.address.ip);
+    let duplicate = monitor(&leader, "g", "other", other.address.port).await;
+    assert_eq!(duplicate, Ok(Outcome::Rejected(Rejection::DuplicateName)));
 }
 
 #[tokio::test]
 async fn without_resolve_hostnames_no_name_is_taken() {
-    let world = monitored().await;
-    world.apply(&Command::Share {
-        settings: vec![SharedSetting::ResolveHostnames(false)],
-    });
-    assert_eq!(
-        world.desk().monitor(wanted("h", "redis-0"), None).await,
-        Err(WriteError::Unresolved)
-    );
-}
-
-/// There is no replica that could replace it.
-#[tokio::test]
-async fn a_primary_that_came_back_elsewhere_is_followed_there() {
-    let world = monitored().await;
-    world.moves(1, 7);
-    world.host("redis-0", Some(7));
-    world.until_primary("g", 7).await;
-    let state = world.state();
-    let group = state.group_named("g").unwrap();
-    assert_eq!(group.members.keys().copied().collect::<Vec<_>>(), [address(7)]);
-    world
-        .until("the new process is on record", |state| {
-            let member = state.group_named("g").unwrap().primary_member().unwrap().clone();
-            member.run_id.is_some_and(|run_id| run_id.as_str() == "run-7")
-        })
-        .await;
+    if redis_is_missing() {
+        return;
+    }
+    let (leader, server) = monitored().await;
+    resolve_hostnames(&leader, false);
+    let refused = monitor(&leader, "h", "redis-0", server.address.port).await;
+    assert_eq!(refused, Err(WriteError::Unresolved));
 }
