@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use cfgserver_model::text::count_that;
+use cfgserver_model::text::span;
 use cfgserver_model::{Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -79,7 +80,7 @@ impl Status {
         if !running {
             faults.push("the agent is not running".to_owned());
         } else if age_ms > STALE_MS {
-            faults.push(format!("the agent has written no status for {}", duration(age_ms)));
+            faults.push(format!("the agent has written no status for {}", span(age_ms)));
         }
         if running && self.reconfigured {
             faults.push(format!("{} has changed: restart the agent", self.config));
@@ -92,7 +93,7 @@ impl Status {
                 faults.push(format!("node {node} is not in contact with a leader"));
             }
             Some(node) if silent_ms > SILENT_MS => {
-                faults.push(format!("node {node} has not replied for {}", duration(silent_ms)));
+                faults.push(format!("node {node} has not replied for {}", span(silent_ms)));
             }
             Some(_) if !following.complete => faults.push("not all groups were looked up yet".to_owned()),
             Some(_) => {}
@@ -131,7 +132,7 @@ impl Status {
             faults.push("no addresses were applied yet".to_owned());
         } else if let Some(since) = delivering.pending_since {
             let age_ms = now.0.saturating_sub(since.0);
-            faults.push(format!("a change has been pending for {}", duration(age_ms)));
+            faults.push(format!("a change has been pending for {}", span(age_ms)));
         }
         for (name, pool) in &output.pools {
             match &pool.fault {
@@ -184,7 +185,7 @@ impl Status {
     /// The status as text, with the faults that follow from it now.
     pub fn to_text(&self, running: bool, now: Timestamp) -> String {
         let mut text = String::new();
-        let ago = |then: Timestamp| format!("{} ago", duration(now.0.saturating_sub(then.0)));
+        let ago = |then: Timestamp| format!("{} ago", span(now.0.saturating_sub(then.0)));
         let mut line = |name: &str, value: String| {
             // Writing to a String cannot fail.
             let _ = writeln!(text, "{name:<10} {value}");
@@ -327,18 +328,6 @@ impl Status {
             text.push('\n');
         }
         text
-    }
-}
-
-/// A duration in its two largest units.
-fn duration(ms: u64) -> String {
-    let s = ms / 1_000;
-    match s {
-        0 => format!("{ms} ms"),
-        1..60 => format!("{s} s"),
-        60..3_600 => format!("{} min {} s", s / 60, s % 60),
-        3_600..86_400 => format!("{} h {} min", s / 3_600, s % 3_600 / 60),
-        _ => format!("{} d {} h", s / 86_400, s % 86_400 / 3_600),
     }
 }
 

@@ -1,17 +1,17 @@
 //! Writes the effective configuration of a node as TOML, which `--config` can read again.
 
-use std::fmt::Write;
 use std::path::PathBuf;
 
 use cfgserver_node::{Founding, Protection, ServeConfig};
 use clap::ValueEnum;
+use toml_edit::{Table, Value};
 
 use crate::{Peers, YesNo};
 
 /// The configuration as TOML. It has the paths of files with secrets, but not the secrets.
 pub(super) fn to_toml(config: &ServeConfig) -> String {
     let yes_no = |yes: bool| keyword(if yes { &YesNo::Yes } else { &YesNo::No });
-    let path = |path: &PathBuf| quoted(&path.to_string_lossy());
+    let path = |path: &PathBuf| text(path.display());
     let (tls, limits) = (&config.tls, &config.limits);
     let (server, client) = (tls.files.server.as_ref(), tls.files.client.as_ref());
     let (peers, join) = match &config.founding {
@@ -23,7 +23,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
     let lost_writes = config.lost_writes.as_ref();
     let listen = if tls.is_required { "tls-listen" } else { "listen" };
     let lines = [
-        ("node-id", Some(config.node_id.to_string())),
+        ("node-id", Some(number(config.node_id))),
         (listen, Some(text(config.listen))),
         ("tls-listen", tls.listen.map(text)),
         ("tls-cert-file", server.map(|own| path(&own.certificate))),
@@ -38,10 +38,7 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("http-listen", config.http_listen.map(text)),
         ("data-dir", Some(path(&config.data_dir))),
         ("lost-writes-dir", lost_writes.map(|folder| path(&folder.path))),
-        (
-            "lost-writes-bytes",
-            lost_writes.map(|folder| folder.bytes_max.to_string()),
-        ),
+        ("lost-writes-bytes", lost_writes.map(|folder| number(folder.bytes_max))),
         ("peers", peers.map(text)),
         ("join", join.map(text)),
         ("advertise", Some(text(&config.advertise))),
@@ -62,52 +59,33 @@ pub(super) fn to_toml(config: &ServeConfig) -> String {
         ("probed-by", Some(text(config.probed_by.as_str()))),
         ("deny-scripts-reconfig", Some(yes_no(config.deny_scripts_reconfig))),
         ("run-scripts", Some(keyword(&config.run_scripts))),
-        ("round-trip-ms", Some(limits.round_trip.ms().to_string())),
-        ("connections-max", Some(limits.connections_max.to_string())),
-        ("connections-reserve", Some(limits.connections_reserve.to_string())),
-        (
-            "subscriber-queue-bytes",
-            Some(limits.subscriber_queue_bytes.to_string()),
-        ),
-        ("half-frame-ms", Some(limits.half_frame.as_millis().to_string())),
-        ("forward-ms", Some(limits.forward.as_millis().to_string())),
-        ("probe-floor-ms", Some(limits.probe_floor.as_millis().to_string())),
-        ("info-every-ms", Some(limits.info_every.as_millis().to_string())),
-        ("stall-ms", Some(limits.stall.as_millis().to_string())),
+        ("round-trip-ms", Some(number(limits.round_trip.ms()))),
+        ("connections-max", Some(number(limits.connections_max))),
+        ("connections-reserve", Some(number(limits.connections_reserve))),
+        ("subscriber-queue-bytes", Some(number(limits.subscriber_queue_bytes))),
+        ("half-frame-ms", Some(number(limits.half_frame.as_millis()))),
+        ("forward-ms", Some(number(limits.forward.as_millis()))),
+        ("probe-floor-ms", Some(number(limits.probe_floor.as_millis()))),
+        ("info-every-ms", Some(number(limits.info_every.as_millis()))),
+        ("stall-ms", Some(number(limits.stall.as_millis()))),
     ];
-    let set = lines
-        .into_iter()
-        .filter_map(|(name, value)| Some(format!("{name} = {}\n", value?)));
-    set.collect()
+    let set = lines.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    set.collect::<Table>().to_string()
 }
 
-/// A value that has a text, in quotes.
-fn text(value: impl ToString) -> String {
-    quoted(&value.to_string())
+fn text(value: impl ToString) -> Value {
+    value.to_string().into()
 }
 
-/// The word for a value on the command line, in quotes.
-fn keyword(value: &impl ValueEnum) -> String {
-    value
-        .to_possible_value()
-        .map_or_else(String::new, |word| quoted(word.get_name()))
+/// TOML integers are signed, so a larger number is written as a string. The reader accepts both.
+pub(crate) fn number(number: impl TryInto<i64> + ToString + Copy) -> Value {
+    number.try_into().map_or_else(|_| text(number), Value::from)
 }
 
-/// A TOML basic string.
-fn quoted(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for letter in text.chars() {
-        match letter {
-            '"' | '\\' => quoted.extend(['\\', letter]),
-            control if control.is_control() => {
-                let _ = write!(quoted, "\\u{:04X}", u32::from(control));
-            }
-            _ => quoted.push(letter),
-        }
-    }
-    quoted.push('"');
-    quoted
+/// The spelling of a value on the command line.
+fn keyword(value: &impl ValueEnum) -> Value {
+    let word = value.to_possible_value();
+    word.as_ref().map_or("", |word| word.get_name()).into()
 }
 
 #[cfg(test)]

@@ -68,6 +68,48 @@ fn the_toml_reads_back_as_the_same_configuration() {
     }
 }
 
+/// `agent status` compares the digest of this text with that of a running agent, which may be older.
+#[test]
+fn the_toml_has_the_bytes_of_release_0_4_0() {
+    let released = r#"nodes = ["127.0.0.1:1","localhost:2"]
+state-dir = "/etc/agent/s"
+log-level = "info"
+log-format = "text"
+
+[proxy]
+kind = "nutcracker"
+template = "/etc/agent/n.yml"
+output = "/etc/agent/n.yml"
+check = ["nutcracker","-t","-c","{file}"]
+restart = ["sh","-c","kill \"$(cat /pid)\""]
+names = true
+hosts = "/etc/hosts"
+stats = "127.0.0.1:22222"
+
+[groups]
+"pool/a" = "orders-1"
+
+[pools]
+follow = true
+allow-key-moves = []
+"read" = { pool = "users", reads = true, or-primary = false }
+"users" = false
+
+[hook]
+command = ["/bin/true"]
+timeout-ms = 10000
+
+[pace]
+debounce-ms = 30
+debounce-max-ms = 200
+restart-pause-ms = 1000
+settle-ms = 5000
+refresh-ms = 10000
+"#;
+    let config = Config::parse(released, Path::new("/etc/agent/agent.toml")).unwrap();
+    assert_eq!(config.to_toml(), released);
+}
+
 #[test]
 fn names_are_for_twemproxy_alone() {
     refused(&[BDRP, "names = true\n"], "names is for twemproxy itself");

@@ -1,13 +1,17 @@
 //! Writes the effective configuration as TOML that the agent can read again.
+//!
+//! The text must not change between releases: `agent status` compares its digest with that of a running agent, which may
+//! be older.
 
 use std::path::Path;
 
 use cfgserver_io::telemetry::{LogFormat, LogLevel};
-use serde::Serialize;
 use sha2::{Digest, Sha256};
+use toml_edit::{Array, DocumentMut, InlineTable, Item, Key, Table, Value};
+use toml_writer::{ToTomlValue, TomlStringBuilder};
 
 use crate::config::WithoutReplica;
-use crate::{Config, PoolNames, Process};
+use crate::{Config, PoolNames, Process, Proxy};
 
 impl Config {
     /// Digest of all settings but those of the log. `agent status` compares it to find a configuration that changed.
@@ -22,85 +26,101 @@ impl Config {
 
     /// The configuration as TOML. Relative paths in its commands start at the folder of the original file.
     pub fn to_toml(&self) -> String {
-        let mut lines = Lines::default();
-        let nodes: Vec<String> = self.nodes.iter().map(ToString::to_string).collect();
-        lines.put("nodes", &nodes);
-        lines.put("cluster", &self.cluster);
-        lines.put("user", &self.user);
-        lines.put("password-file", &self.password_file.as_deref().map(path));
-        if let Some(tls) = &self.tls {
-            lines.put("tls", &true);
-            lines.put("tls-ca-cert-file", &path(&tls.ca));
-            if let Some(own) = &tls.certificate {
-                lines.put("tls-cert-file", &path(&own.certificate));
-                lines.put("tls-key-file", &path(&own.key));
-            }
-            if !tls.name.is_empty() {
-                lines.put("tls-name", &tls.name);
-            }
-        }
-        lines.put("region", &self.region);
-        lines.put("state-dir", &path(&self.state_dir));
-        lines.put("log-level", self.log_level.as_str());
-        lines.put("log-format", &self.log_format);
+        let tls = self.tls.as_ref();
+        let own = tls.and_then(|tls| tls.certificate.as_ref());
+        let log_format = match self.log_format {
+            LogFormat::Text => "text",
+            LogFormat::Json => "json",
+        };
+        let mut root = table([
+            ("nodes", Some(list(&self.nodes))),
+            ("cluster", self.cluster.as_ref().map(text)),
+            ("user", self.user.as_ref().map(text)),
+            ("password-file", self.password_file.as_deref().map(path)),
+            ("tls", tls.map(|_| true.into())),
+            ("tls-ca-cert-file", tls.map(|tls| path(&tls.ca))),
+            ("tls-cert-file", own.map(|own| path(&own.certificate))),
+            ("tls-key-file", own.map(|own| path(&own.key))),
+            (
+                "tls-name",
+                tls.filter(|tls| !tls.name.is_empty()).map(|tls| text(&tls.name)),
+            ),
+            ("region", self.region.as_ref().map(text)),
+            ("state-dir", Some(path(&self.state_dir))),
+            ("log-level", Some(text(self.log_level.as_str()))),
+            ("log-format", Some(text(log_format))),
+        ]);
         if let Some(proxy) = &self.proxy {
-            lines.section("proxy");
-            lines.put("kind", &proxy.kind);
-            lines.put("template", &path(&proxy.template));
-            lines.put("output", &path(&proxy.output));
-            lines.put("clients-file", &proxy.clients_file.as_deref().map(path));
-            lines.put("check", &proxy.check);
-            match &proxy.process {
-                Process::Restart(command) => lines.put("restart", command),
-                Process::Run(command) => lines.put("run", command),
-            }
-            if let Some(names) = &proxy.names {
-                lines.put("names", &true);
-                lines.put("hosts", &path(&names.hosts));
-            }
-            match &proxy.stats {
-                Some(address) => lines.put("stats", &address.to_string()),
-                None => lines.put("stats", &false),
-            }
-            lines.section("groups");
-            for (server, group) in &self.groups {
-                lines.put(&literal(server), group);
-            }
+            root["proxy"] = proxy_table(proxy).into();
+            let groups = self
+                .groups
+                .iter()
+                .map(|(server, group)| (quoted_key(server), text(group)));
+            root["groups"] = groups.collect::<Table>().into();
             if self.pools != PoolNames::default() {
-                lines.section("pools");
-                lines.put("follow", &!self.pools.only_named);
-                lines.put("allow-key-moves", &self.pools.may_move_keys);
-                if !self.pools.for_reads.is_empty() {
-                    lines.put("for-reads", &self.pools.for_reads);
-                }
-                for (pool, name) in &self.pools.names {
-                    match name {
-                        Some(name) if self.pools.reads.contains_key(pool) => {
-                            let or_primary = self.pools.reads[pool] == WithoutReplica::Primary;
-                            let (pool, name) = (literal(pool), literal(name));
-                            let value = format!("{{ pool = {name}, reads = true, or-primary = {or_primary} }}");
-                            lines.0.push_str(&format!("{pool} = {value}\n"));
-                        }
-                        Some(name) => lines.put(&literal(pool), name),
-                        None => lines.put(&literal(pool), &false),
-                    }
-                }
+                root["pools"] = pools_table(&self.pools).into();
             }
         }
         if let Some(hook) = &self.hook {
-            lines.section("hook");
-            lines.put("command", &hook.command);
-            lines.put("groups", &hook.groups);
-            lines.put("timeout-ms", &(hook.timeout.as_millis() as u64));
+            let hook = table([
+                ("command", Some(list(&hook.command))),
+                ("groups", hook.groups.as_ref().map(list)),
+                ("timeout-ms", Some((hook.timeout.as_millis() as i64).into())),
+            ]);
+            root["hook"] = hook.into();
         }
-        lines.section("pace");
-        lines.put("debounce-ms", &self.pace.debounce_ms);
-        lines.put("debounce-max-ms", &self.pace.debounce_max_ms);
-        lines.put("restart-pause-ms", &self.pace.restart_pause_ms);
-        lines.put("settle-ms", &self.pace.settle_ms);
-        lines.put("refresh-ms", &self.pace.refresh_ms);
-        lines.0
+        let pace = [
+            ("debounce-ms", self.pace.debounce_ms),
+            ("debounce-max-ms", self.pace.debounce_max_ms),
+            ("restart-pause-ms", self.pace.restart_pause_ms),
+            ("settle-ms", self.pace.settle_ms),
+            ("refresh-ms", self.pace.refresh_ms),
+        ];
+        root["pace"] = Table::from_iter(pace.map(|(name, ms)| (name, ms as i64))).into();
+        DocumentMut::from(root).to_string()
     }
+}
+
+fn proxy_table(proxy: &Proxy) -> Table {
+    let (process, command) = match &proxy.process {
+        Process::Restart(command) => ("restart", command),
+        Process::Run(command) => ("run", command),
+    };
+    table([
+        ("kind", Some(text(proxy.kind.name()))),
+        ("template", Some(path(&proxy.template))),
+        ("output", Some(path(&proxy.output))),
+        ("clients-file", proxy.clients_file.as_deref().map(path)),
+        ("check", Some(list(&proxy.check))),
+        (process, Some(list(command))),
+        ("names", proxy.names.as_ref().map(|_| true.into())),
+        ("hosts", proxy.names.as_ref().map(|names| path(&names.hosts))),
+        ("stats", Some(proxy.stats.as_ref().map_or(false.into(), text))),
+    ])
+}
+
+fn pools_table(pools: &PoolNames) -> Table {
+    let mut table = table([
+        ("follow", Some((!pools.only_named).into())),
+        ("allow-key-moves", Some(list(&pools.may_move_keys))),
+        (
+            "for-reads",
+            (!pools.for_reads.is_empty()).then(|| list(&pools.for_reads)),
+        ),
+    ]);
+    for (pool, name) in &pools.names {
+        let value = match (name, pools.reads.get(pool)) {
+            (Some(name), Some(fallback)) => Value::from(InlineTable::from_iter([
+                ("pool", text(name)),
+                ("reads", true.into()),
+                ("or-primary", (*fallback == WithoutReplica::Primary).into()),
+            ])),
+            (Some(name), None) => text(name),
+            (None, _) => false.into(),
+        };
+        table.insert_formatted(&quoted_key(pool), Item::Value(value));
+    }
+    table
 }
 
 /// SHA-256 in hexadecimal.
@@ -109,29 +129,33 @@ pub(crate) fn digest(text: &str) -> String {
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn path(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
+/// A table of the options that have a value.
+fn table<const N: usize>(options: [(&str, Option<Value>); N]) -> Table {
+    let set = options.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    set.collect()
 }
 
-#[derive(Default)]
-struct Lines(String);
-
-impl Lines {
-    fn section(&mut self, name: &str) {
-        self.0.push_str(&format!("\n[{name}]\n"));
-    }
-
-    /// Adds a setting, unless its value is `None`.
-    fn put(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
-        let value = literal(value);
-        if value != "null" {
-            self.0.push_str(&format!("{name} = {value}\n"));
-        }
-    }
+fn double_quoted(text: &str) -> String {
+    TomlStringBuilder::new(text).as_basic().to_toml_value()
 }
 
-/// A TOML value. JSON has the same syntax for texts, numbers and lists, except that TOML requires DEL to be escaped.
-fn literal(value: &(impl Serialize + ?Sized)) -> String {
-    let json = serde_json::to_string(value).unwrap_or_default();
-    json.replace('\u{7f}', "\\u007F")
+fn text(value: impl ToString) -> Value {
+    let text = value.to_string();
+    double_quoted(&text).parse().unwrap_or_else(|_| text.into())
+}
+
+fn quoted_key(name: &str) -> Key {
+    double_quoted(name).parse().unwrap_or_else(|_| name.into())
+}
+
+fn path(path: &Path) -> Value {
+    text(path.display())
+}
+
+fn list(items: impl IntoIterator<Item = impl ToString>) -> Value {
+    let mut list = Array::new();
+    for item in items {
+        list.push_formatted(text(item).decorated("", ""));
+    }
+    list.into()
 }

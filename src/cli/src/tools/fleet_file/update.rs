@@ -15,16 +15,16 @@ use cfgserver_model::{GroupName, OwnSettings, redis_settings};
 use document::Document;
 use edit::{Entry, arrange, arrange_sections, find, find_mut, keys, remove, set, set_places};
 pub use save::update_files;
-use toml_edit::Item;
+use toml_edit::{Item, Value};
 
 use super::read::{Parsed, SourceFile, parse};
 use super::table::option;
 use super::to_toml;
 use super::write::{
-    Inline, additions, client_values, joined_pools, joined_section, key as key_text, list as list_text, lists_section,
-    new_inline_groups, one_server, pool_values, quoted, redis_cluster_section, redis_cluster_values, redis_values,
-    settings_section, values,
+    Inline, additions, client_values, is_same, joined_section, list, lists_section, new_inline_groups, one_server,
+    pool_values, redis_cluster_section, redis_cluster_values, redis_values, server_list, settings_section, values,
 };
+use crate::to_toml::number;
 
 /// The files that have to change, with their new content. `parsed` is what they say, `wanted` what they have to say.
 pub fn update(files: &[SourceFile], parsed: &Parsed, wanted: &Fleet) -> Result<Vec<SourceFile>, String> {
@@ -119,7 +119,7 @@ impl<'a> Editor<'a> {
             }
         };
         if !self.seen.contains("defaults") {
-            add(None, &settings_section("defaults", &self.wanted.defaults));
+            add(None, &settings_section(&["defaults"], &self.wanted.defaults));
         }
         for (section, lists) in [("zones", &self.wanted.zones), ("regions", &self.wanted.regions)] {
             if !self.seen.contains(section) {
@@ -145,8 +145,10 @@ impl<'a> Editor<'a> {
         for (name, group) in &self.wanted.groups {
             let known = self.file.groups.get(name).filter(|_| !self.sections.contains(name));
             if known.is_some_and(|known| known.own != group.own) {
-                let section = format!("groups.{}", key_text(name.as_str()));
-                add(groups.or(pools), &settings_section(&section, &group.own));
+                add(
+                    groups.or(pools),
+                    &settings_section(&["groups", name.as_str()], &group.own),
+                );
             }
         }
     }
@@ -154,10 +156,8 @@ impl<'a> Editor<'a> {
     /// Zones and regions.
     fn lists(&mut self, name: &'static str, section: &mut Item, file: &Lists, wanted: &Lists) {
         let is_first = self.seen.insert(name);
-        let [file, wanted] = [file, wanted].map(|lists| {
-            let texts = lists.iter().map(|(name, list)| (name.clone(), list_text(list)));
-            texts.collect()
-        });
+        let [file, wanted] =
+            [file, wanted].map(|lists| lists.iter().map(|(name, of)| (name.clone(), list(of))).collect());
         change(section, &file, &wanted, is_first);
     }
 
@@ -219,7 +219,7 @@ impl<'a> Editor<'a> {
     /// Answers which pools are joined no longer.
     fn joined(&self, section: &mut Item) -> Vec<String> {
         self.parts(section, |editor, key, joined| {
-            let values = |fleet: &Fleet| Some([("pools", joined_pools(fleet.joined.get(key.trim())?))].into());
+            let values = |fleet: &Fleet| Some([("pools", list(fleet.joined.get(key.trim())?))].into());
             change(joined, &values(editor.file)?, &values(editor.wanted)?, true);
             Some(())
         })
@@ -242,13 +242,8 @@ impl<'a> Editor<'a> {
 
     fn servers(&self, pool: &mut Item, name: &PoolName, file: &PoolConfig, wanted: &PoolConfig) {
         let Some(servers) = find_mut(pool, "servers") else {
-            let servers = wanted
-                .servers
-                .iter()
-                .map(|server| format!("  {},\n", self.new_server(wanted, server)));
-            let servers: String = servers.collect();
-            if !servers.is_empty() {
-                set(pool, "servers", &format!("[\n{servers}]"));
+            if !wanted.servers.is_empty() {
+                set(pool, "servers", server_list(wanted, &self.inline));
             }
             return;
         };
@@ -256,7 +251,7 @@ impl<'a> Editor<'a> {
             wanted.servers.iter().map(
                 |server| match file.servers.iter().position(|known| known.name == server.name) {
                     Some(at) => Entry::Known(at),
-                    None => Entry::New(self.new_server(wanted, server).parse().unwrap_or_else(|_| "".into())),
+                    None => Entry::New(one_server(wanted, server, &self.inline)),
                 },
             );
         let order: Vec<Entry> = order.collect();
@@ -267,7 +262,7 @@ impl<'a> Editor<'a> {
                 let [was, is] = [file, wanted].map(|pool| pool.parts.get(&known.name));
                 match is {
                     _ if was == is => {}
-                    Some(whole) => set(item, "part-of", &quoted(whole.as_str())),
+                    Some(whole) => set(item, "part-of", whole.as_str().into()),
                     None => remove(item, "part-of"),
                 }
             }
@@ -281,7 +276,7 @@ impl<'a> Editor<'a> {
                 }
                 arrange_sections(sections, order);
             }
-            Item::Value(toml_edit::Value::Array(list)) if list.len() == file.servers.len() => {
+            Item::Value(Value::Array(list)) if list.len() == file.servers.len() => {
                 for at in 0..list.len() {
                     if let Some(value) = list.get_mut(at) {
                         let mut item = Item::Value(std::mem::replace(value, false.into()));
@@ -297,24 +292,19 @@ impl<'a> Editor<'a> {
 
     fn server(&self, item: &mut Item, pool: &PoolName, file: &PoolServer, wanted: &PoolServer) {
         if file.weight != wanted.weight {
-            set(item, "weight", &wanted.weight.to_string());
+            set(item, "weight", number(wanted.weight));
         }
         if file.group != wanted.group {
             remove(item, "instances");
             match pool.group_of(&wanted.name).as_ref() == Ok(&wanted.group) {
                 true => remove(item, "group"),
-                false => set(item, "group", &quoted(wanted.group.as_str())),
+                false => set(item, "group", wanted.group.as_str().into()),
             }
         } else if let (Some(file), Some(wanted)) =
             (self.file.groups.get(&file.group), self.wanted.groups.get(&file.group))
         {
             instances(item, file, wanted);
         }
-    }
-
-    fn new_server(&self, pool: &PoolConfig, server: &PoolServer) -> String {
-        let group = self.inline.get(&server.group).copied();
-        one_server(server, pool.parts.get(&server.name), group)
     }
 }
 
@@ -359,12 +349,14 @@ fn clients(pool: &mut Item, file: &PoolConfig, wanted: &PoolConfig) {
 fn part(
     section: &mut Item,
     name: &str,
-    file: Vec<(String, String)>,
-    wanted: Vec<(String, String)>,
+    file: Vec<(String, Value)>,
+    wanted: Vec<(String, Value)>,
     may_add: bool,
     is_it: impl Fn(&str, &str) -> bool,
 ) {
-    if file == wanted {
+    let is_kept =
+        |(old, new): (&(String, Value), &(String, Value))| old.0 == new.0 && is_same(Some(&old.1), Some(&new.1));
+    if file.len() == wanted.len() && file.iter().zip(&wanted).all(is_kept) {
         return;
     }
     let is_inline = section.is_inline_table();
@@ -383,7 +375,7 @@ fn part(
     if let Some(part) = table.get_mut(&key) {
         let known = part.as_table_like().map(keys).unwrap_or_default();
         let spelled = |name: String| known.iter().find(|key| is_it(key, &name)).cloned().unwrap_or(name);
-        let values = |of: Vec<(String, String)>| -> BTreeMap<String, String> {
+        let values = |of: Vec<(String, Value)>| -> BTreeMap<String, Value> {
             of.into_iter().map(|(name, value)| (spelled(name), value)).collect()
         };
         change(part, &values(file), &values(wanted), may_add);
@@ -393,8 +385,8 @@ fn part(
 /// Gives options of a section new values, where they differ.
 fn change<K: Ord + AsRef<str>>(
     section: &mut Item,
-    file: &BTreeMap<K, String>,
-    wanted: &BTreeMap<K, String>,
+    file: &BTreeMap<K, Value>,
+    wanted: &BTreeMap<K, Value>,
     may_add: bool,
 ) {
     let names: BTreeSet<&K> = file.keys().chain(wanted.keys()).collect();
@@ -402,9 +394,9 @@ fn change<K: Ord + AsRef<str>>(
         let name = key.as_ref();
         let has = section.as_table_like().is_some_and(|table| find(table, name).is_some());
         match (file.get(key), wanted.get(key)) {
-            (known, value) if known == value => {}
-            (None, Some(value)) if may_add => set(section, name, value),
-            (Some(_), Some(value)) if has => set(section, name, value),
+            (known, value) if is_same(known, value) => {}
+            (None, Some(value)) if may_add => set(section, name, value.clone()),
+            (Some(_), Some(value)) if has => set(section, name, value.clone()),
             (Some(_), None) => remove(section, name),
             _ => {}
         }

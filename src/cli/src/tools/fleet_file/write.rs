@@ -1,27 +1,56 @@
 //! Writes a fleet as a file that `apply` reads back.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 
 use cfgserver_leader::fleet::{Fleet, FleetGroup};
-use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer, ServerName};
+use cfgserver_model::pools::{PoolConfig, PoolName, PoolServer};
 use cfgserver_model::settings::{self, Shown, TABLE};
 use cfgserver_model::{
     GroupConfig, GroupName, OwnSettings, RedisClusterConfig, RedisClusterName, Timestamp, is_default, redis_settings,
 };
+use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
+
+use crate::to_toml::number;
 
 /// Enough of a cluster's id to tell it from others.
 const ID_CHARS: usize = 8;
 
-/// Settings in the form of the file, by their names.
-type Values = BTreeMap<&'static str, String>;
+/// Settings as TOML values, by name.
+type Values = BTreeMap<&'static str, Value>;
+
+/// Whether two options have the same value, or are both absent.
+pub(super) fn is_same(one: Option<&Value>, other: Option<&Value>) -> bool {
+    one.map(Value::to_string) == other.map(Value::to_string)
+}
+
+/// A TOML section after an empty line, as text that can be appended to any file.
+fn section<K: AsRef<str>>(path: &[&str], options: impl IntoIterator<Item = (K, Value)>) -> String {
+    let mut table: Table = options
+        .into_iter()
+        .map(|(key, value)| (key.as_ref().to_owned(), value))
+        .collect();
+    table.decor_mut().set_prefix("\n");
+    for key in path.iter().rev() {
+        table = Table::from_iter([(*key, Item::Table(table))]);
+        table.set_implicit(true);
+    }
+    DocumentMut::from(table).to_string()
+}
+
+/// Like [`section`], but empty if there are no options.
+fn optional_section<K: AsRef<str>>(path: &[&str], options: Vec<(K, Value)>) -> String {
+    match options.is_empty() {
+        true => String::new(),
+        false => section(path, options),
+    }
+}
 
 /// The file of a fleet.
 pub fn to_toml(fleet: &Fleet) -> String {
     let mut text = String::new();
     if let Some(cluster) = &fleet.cluster {
         let id: String = cluster.chars().take(ID_CHARS).collect();
-        _ = writeln!(text, "cluster = {}", quoted(&id));
+        text += &DocumentMut::from(Table::from_iter([("cluster", Value::from(id))])).to_string();
     }
     text.push_str(&lists_section("zones", &fleet.zones));
     text.push_str(&lists_section("regions", &fleet.regions));
@@ -30,11 +59,8 @@ pub fn to_toml(fleet: &Fleet) -> String {
     let common = common(fleet, &own);
     let mut defaults = values(&fleet.defaults);
     defaults.extend(common.clone());
-    if !defaults.is_empty() {
-        text.push_str("\n[defaults]\n");
-        put_values(&mut text, &defaults, &Values::new());
-    }
-    put_redis(&mut text, "defaults", &fleet.defaults);
+    text += &optional_section(&["defaults"], in_order(&defaults, &Values::new()));
+    text += &redis_section(&["defaults"], &fleet.defaults);
     let inline = inline_groups(fleet, &own, &common);
     for name in fleet.pools.keys() {
         put_pool(&mut text, fleet, name, &inline);
@@ -52,11 +78,7 @@ pub fn to_toml(fleet: &Fleet) -> String {
 }
 
 pub(super) fn joined_section(name: &PoolName, pools: &[PoolName; 2]) -> String {
-    format!("\n[joined.{}]\npools = {}\n", key(name.as_str()), joined_pools(pools))
-}
-
-pub(super) fn joined_pools(pools: &[PoolName; 2]) -> String {
-    list(&pools.each_ref().map(ToString::to_string))
+    section(&["joined", name.as_str()], [("pools", list(pools))])
 }
 
 /// The groups that stand with their server, with their instances.
@@ -92,111 +114,79 @@ pub(super) fn additions(fleet: &Fleet, known: &Fleet, inline: &Inline<'_>) -> (S
 }
 
 /// The section of all zones or of all regions; empty if there are none.
-pub(super) fn lists_section(section: &str, lists: &BTreeMap<String, Vec<String>>) -> String {
-    if lists.is_empty() {
-        return String::new();
-    }
-    let lines = lists.iter().map(|(name, of)| format!("{} = {}\n", key(name), list(of)));
-    format!("\n[{section}]\n{}", lines.collect::<String>())
+pub(super) fn lists_section(name: &str, lists: &BTreeMap<String, Vec<String>>) -> String {
+    optional_section(&[name], lists.iter().map(|(name, of)| (name, list(of))).collect())
 }
 
 /// A section that only has settings; empty if there are none.
-pub(super) fn settings_section(section: &str, own: &OwnSettings) -> String {
-    let (mut text, values) = (String::new(), values(own));
-    if !values.is_empty() {
-        _ = writeln!(text, "\n[{section}]");
-        put_values(&mut text, &values, &Values::new());
-    }
-    put_redis(&mut text, section, own);
-    text
+pub(super) fn settings_section(path: &[&str], own: &OwnSettings) -> String {
+    optional_section(path, in_order(&values(own), &Values::new())) + &redis_section(path, own)
 }
 
 fn put_pool(text: &mut String, fleet: &Fleet, name: &PoolName, inline: &Inline<'_>) {
     let Some(pool) = fleet.pools.get(name) else { return };
-    _ = writeln!(text, "\n[pools.{}]", key(name.as_str()));
-    let usual: Vec<_> = pool_values(&PoolConfig::default()).collect();
-    let is_written = |value: &(&str, String)| ["hash", "distribution"].contains(&value.0) || !usual.contains(value);
-    for (option, value) in pool_values(pool).filter(is_written) {
-        _ = writeln!(text, "{option} = {value}");
-    }
-    let passed_on = fleet.pool_settings.get(name);
-    if let Some(passed_on) = passed_on {
-        put_values(text, &values(passed_on), &Values::new());
-    }
-    text.push_str("servers = [\n");
-    for server in &pool.servers {
-        let group = inline.get(&server.group).copied();
-        _ = writeln!(text, "  {},", one_server(server, pool.parts.get(&server.name), group));
-    }
-    text.push_str("]\n");
-    let section = format!("pools.{}", key(name.as_str()));
-    put_part(text, &section, "clients", client_values(pool));
-    if let Some(passed_on) = passed_on {
-        put_redis(text, &section, passed_on);
-    }
+    let usual: Values = pool_values(&PoolConfig::default()).collect();
+    let is_written = |(option, value): &(&str, Value)| {
+        ["hash", "distribution"].contains(option) || !is_same(usual.get(option), Some(value))
+    };
+    let passed_on = fleet.pool_settings.get(name).cloned().unwrap_or_default();
+    let options = pool_values(pool).filter(is_written);
+    let options = options.chain(in_order(&values(&passed_on), &Values::new()));
+    let path = ["pools", name.as_str()];
+    *text += &section(&path, options.chain([("servers", server_list(pool, inline))]));
+    *text += &optional_section(&["pools", name.as_str(), "clients"], client_values(pool));
+    *text += &redis_section(&path, &passed_on);
 }
 
 fn put_group(text: &mut String, fleet: &Fleet, name: &GroupName, common: &Values) {
     let Some(group) = fleet.groups.get(name) else { return };
-    _ = writeln!(text, "\n[groups.{}]", key(name.as_str()));
-    if !group.instances.is_empty() {
-        _ = writeln!(text, "instances = {}", list(&group.places()));
-    }
-    put_values(text, &values(&group.own), common);
-    put_redis(text, &format!("groups.{}", key(name.as_str())), &group.own);
+    let instances = (!group.instances.is_empty()).then(|| ("instances", list(&group.places())));
+    let path = ["groups", name.as_str()];
+    *text += &section(
+        &path,
+        instances.into_iter().chain(in_order(&values(&group.own), common)),
+    );
+    *text += &redis_section(&path, &group.own);
 }
 
 pub(super) fn redis_cluster_section(name: &RedisClusterName, config: &RedisClusterConfig) -> String {
-    let mut text = format!("\n[redis-clusters.{}]\n", key(name.as_str()));
-    for (option, value) in redis_cluster_values(config) {
-        _ = writeln!(text, "{option} = {value}");
-    }
-    put_values(&mut text, &values(&config.settings.clone().into()), &Values::new());
-    text
+    let settings = in_order(&values(&config.settings.clone().into()), &Values::new());
+    let options = redis_cluster_values(config).chain(settings);
+    section(&["redis-clusters", name.as_str()], options)
 }
 
 /// What a Redis Cluster has besides settings of groups, in the order of the file.
-pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn redis_cluster_values(config: &RedisClusterConfig) -> impl Iterator<Item = (&'static str, Value)> {
     let replace_after = Some(config.replace_after).filter(|after| !is_default(after));
     let values = [
         ("seeds", (!config.seeds.is_empty()).then(|| list(&config.seeds))),
         ("spares", (!config.spares.is_empty()).then(|| list(&config.spares))),
-        ("replace-after", replace_after.map(|after| quoted(&after.to_string()))),
-        ("shards", config.shape.shards.map(|shards| shards.to_string())),
-        ("replicas", config.shape.replicas.map(|replicas| replicas.to_string())),
+        ("replace-after", replace_after.map(|after| after.to_string().into())),
+        ("shards", config.shape.shards.map(number)),
+        ("replicas", config.shape.replicas.map(number)),
     ];
     values.into_iter().filter_map(|(option, value)| Some((option, value?)))
 }
 
-fn put_redis(text: &mut String, of: &str, own: &OwnSettings) {
-    put_part(text, of, "redis", redis_values(own));
-}
-
-/// A section below another one; nothing if it is empty.
-fn put_part(text: &mut String, of: &str, part: &str, values: Vec<(String, String)>) {
-    if !values.is_empty() {
-        _ = writeln!(text, "\n[{of}.{part}]");
-    }
-    for (name, value) in values {
-        _ = writeln!(text, "{} = {value}", key(&name));
-    }
+fn redis_section(parent: &[&str], own: &OwnSettings) -> String {
+    optional_section(&[parent, &["redis"]].concat(), redis_values(own))
 }
 
 /// Redis settings as people write them.
-pub(super) fn redis_values(own: &OwnSettings) -> Vec<(String, String)> {
+pub(super) fn redis_values(own: &OwnSettings) -> Vec<(String, Value)> {
     let value = |(name, value): (&String, &String)| {
         let setting = redis_settings::find(name);
         let value = setting.map_or_else(|| value.clone(), |setting| setting.kind.written(value));
-        (name.clone(), quoted(&value))
+        (name.clone(), value.into())
     };
     own.redis.iter().map(value).collect()
 }
 
 /// The clients of a pool, with their rights.
-pub(super) fn client_values(pool: &PoolConfig) -> Vec<(String, String)> {
+pub(super) fn client_values(pool: &PoolConfig) -> Vec<(String, Value)> {
     let clients = pool.clients.iter();
     clients
-        .map(|(range, rights)| (range.to_string(), quoted(rights.word())))
+        .map(|(range, rights)| (range.to_string(), rights.word().into()))
         .collect()
 }
 
@@ -218,7 +208,9 @@ fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, commo
                 continue;
             };
             let is_named_after = name.group_of(&server.name).as_ref() == Ok(&server.group);
-            let has_own = own[&server.group] != *common || !group.own.redis.is_empty();
+            let own = &own[&server.group];
+            let differs = |name| !is_same(own.get(name), common.get(name));
+            let has_own = own.keys().chain(common.keys()).any(differs) || !group.own.redis.is_empty();
             if is_named_after && users[&server.group] == 1 && !has_own {
                 inline.insert(&server.group, group);
             }
@@ -227,51 +219,60 @@ fn inline_groups<'a>(fleet: &'a Fleet, own: &BTreeMap<&GroupName, Values>, commo
     inline
 }
 
-pub(super) fn one_server(server: &PoolServer, part_of: Option<&ServerName>, group: Option<&FleetGroup>) -> String {
-    let mut text = format!("{{ name = {}, ", quoted(server.name.as_str()));
-    if let Some(whole) = part_of {
-        _ = write!(text, "part-of = {}, ", quoted(whole.as_str()));
+/// The servers of a pool, one per line.
+pub(super) fn server_list(pool: &PoolConfig, inline: &Inline<'_>) -> Value {
+    let line = |server| one_server(pool, server, inline).decorated("\n  ", "");
+    let mut list = Array::new();
+    pool.servers.iter().for_each(|server| list.push_formatted(line(server)));
+    list.set_trailing_comma(true);
+    list.set_trailing("\n");
+    list.into()
+}
+
+pub(super) fn one_server(pool: &PoolConfig, server: &PoolServer, inline: &Inline<'_>) -> Value {
+    let mut table = InlineTable::new();
+    table.insert("name", server.name.as_str().into());
+    if let Some(whole) = pool.parts.get(&server.name) {
+        table.insert("part-of", whole.as_str().into());
     }
-    _ = match group {
-        Some(group) => write!(text, "instances = {}", list(&group.places())),
-        None => write!(text, "group = {}", quoted(server.group.as_str())),
+    match inline.get(&server.group) {
+        Some(group) => table.insert("instances", list(&group.places())),
+        None => table.insert("group", server.group.as_str().into()),
     };
     if server.weight != 1 {
-        _ = write!(text, ", weight = {}", server.weight);
+        table.insert("weight", number(server.weight));
     }
-    text + " }"
+    table.into()
 }
 
 /// What a pool has besides servers and settings of groups, in the order of the file.
-pub(super) fn pool_values(pool: &PoolConfig) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn pool_values(pool: &PoolConfig) -> impl Iterator<Item = (&'static str, Value)> {
     let (rules, reads) = (&pool.rules, &pool.reads);
     let requests = Some(pool.requests_per_second).filter(|number| *number > 0);
     let values = [
-        ("home", (!pool.home.is_empty()).then(|| quoted(&pool.home))),
-        ("hash", Some(quoted(rules.hash.name()))),
-        ("distribution", Some(quoted(rules.distribution.name()))),
-        ("hash-tag", rules.hash_tag.as_ref().map(|tag| quoted(tag.as_str()))),
-        ("read-replicas", Some(reads.read_replicas.to_string())),
-        ("max-replica-lag-bytes", Some(reads.max_replica_lag_bytes.to_string())),
+        ("home", (!pool.home.is_empty()).then(|| pool.home.as_str().into())),
+        ("hash", Some(rules.hash.name().into())),
+        ("distribution", Some(rules.distribution.name().into())),
+        ("hash-tag", rules.hash_tag.as_ref().map(|tag| tag.as_str().into())),
+        ("read-replicas", Some(reads.read_replicas.into())),
+        ("max-replica-lag-bytes", Some(number(reads.max_replica_lag_bytes))),
         (
             "read-return-after-seconds",
-            Some(reads.read_return_after_seconds.to_string()),
+            Some(number(reads.read_return_after_seconds)),
         ),
-        ("min-replicas-to-read", Some(reads.min_replicas_to_read.to_string())),
-        ("requests-per-second", requests.map(|number| number.to_string())),
+        ("min-replicas-to-read", Some(number(reads.min_replicas_to_read))),
+        ("requests-per-second", requests.map(number)),
     ];
     values.into_iter().filter_map(|(option, value)| Some((option, value?)))
 }
 
-fn put_values(text: &mut String, values: &Values, inherited: &Values) {
-    for row in TABLE {
-        if let Some(value) = values
-            .get(row.name)
-            .filter(|value| inherited.get(row.name) != Some(value))
-        {
-            _ = writeln!(text, "{} = {value}", row.name);
-        }
-    }
+/// The values that are not inherited, in the order of the table of settings.
+fn in_order(values: &Values, inherited: &Values) -> Vec<(&'static str, Value)> {
+    let own = TABLE
+        .iter()
+        .filter_map(|row| Some((row.name, values.get(row.name)?.clone())));
+    own.filter(|(name, value)| !is_same(inherited.get(name), Some(value)))
+        .collect()
 }
 
 pub(super) fn values(own: &OwnSettings) -> Values {
@@ -283,15 +284,10 @@ pub(super) fn values(own: &OwnSettings) -> Values {
     }
     let rows = TABLE.iter().filter(|row| names.contains(&row.name) && !row.is_secret);
     let value = |shown: Shown<'_>| match shown {
-        Shown::Number(number) => number.to_string(),
-        Shown::Text(text) => quoted(text),
-        Shown::Renamed(names) => {
-            let names = names
-                .iter()
-                .map(|(command, to)| format!("{} = {}", key(command), quoted(to)));
-            format!("{{ {} }}", names.collect::<Vec<_>>().join(", "))
-        }
-        Shown::Automatic(automatic) => quoted(&automatic.to_string()),
+        Shown::Number(value) => number(value),
+        Shown::Text(text) => text.into(),
+        Shown::Renamed(names) => Value::from_iter(names.iter().map(|(command, to)| (command, to.as_str()))),
+        Shown::Automatic(automatic) => automatic.to_string().into(),
     };
     rows.map(|row| (row.name, value((row.value)(&config, Timestamp(0)))))
         .collect()
@@ -305,7 +301,7 @@ fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, Values>) -> Values {
     let mut groups = groups.values();
     let mut common = groups.next().cloned().unwrap_or_default();
     for values in groups {
-        common.retain(|name, value| values.get(name) == Some(value));
+        common.retain(|name, value| is_same(values.get(name), Some(value)));
     }
     // Redis Clusters would inherit it too.
     common.retain(|name, _| fleet.redis_clusters.is_empty() || !RedisClusterConfig::SETTINGS.contains(name));
@@ -316,21 +312,6 @@ fn common(fleet: &Fleet, groups: &BTreeMap<&GroupName, Values>) -> Values {
     common
 }
 
-pub(super) fn list(items: &[impl ToString]) -> String {
-    let items: Vec<String> = items.iter().map(|item| quoted(&item.to_string())).collect();
-    format!("[{}]", items.join(", "))
-}
-
-/// A key, in quotes where it needs them.
-pub(super) fn key(name: &str) -> String {
-    let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    match !name.is_empty() && name.bytes().all(is_bare) {
-        true => name.to_owned(),
-        false => quoted(name),
-    }
-}
-
-/// A text in quotes. The escapes of JSON are those of TOML.
-pub(super) fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+pub(super) fn list(items: &[impl ToString]) -> Value {
+    items.iter().map(ToString::to_string).collect()
 }

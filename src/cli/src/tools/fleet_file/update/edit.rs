@@ -36,9 +36,7 @@ pub(super) fn visit(table: &mut Table, act: &mut dyn FnMut(&mut Table)) {
     }
 }
 
-/// Sets an option; `text` is its value in TOML.
-pub(super) fn set(section: &mut Item, name: &str, text: &str) {
-    let Ok(value) = text.parse::<Value>() else { return };
+pub(super) fn set(section: &mut Item, name: &str, value: Value) {
     if let Some(known) = find_mut(section, name) {
         return replace(known, value);
     }
