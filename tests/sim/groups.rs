@@ -47,6 +47,7 @@ pub(crate) const SIMULATOR: Simulator = Simulator {
         3_251_258_860_000_016_721,
         3_300_000_000_000_007_621,
         3_300_000_000_000_009_996,
+        802_979,
     ],
     seeds: 500,
     goals: reached::goals,

@@ -103,6 +103,8 @@ const OTHERS: &[&str] = &[
     "operator: outcome unknown",
     "operator: instances of a group",
     "operator: instances refused",
+    "lost writes: counted",
+    "lost writes: none",
     "order link: closes those of the past",
     "order: parts left out",
     "order: connection closed under it",

@@ -61,7 +61,7 @@ pub use host_names::{FoundHost, Holder};
 pub use input::PlannerInput;
 pub use manual_failover::{FailoverOptions, FailoverRefusal, plan_manual_failover, unreachable};
 pub use order::{Action, FailoverPlan, Order};
-pub use own_writes::{OwnWrites, Surplus, own_writes, surplus_of_replica};
+pub use own_writes::{OwnWrites, Surplus, effective_fork, own_writes, surplus_of_replica};
 use plan_builder::PlanBuilder;
 pub use record_members::in_sync;
 pub use safety::brake::held_until;

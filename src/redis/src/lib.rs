@@ -48,5 +48,6 @@ pub use replication::{
 pub use sent_secrets::SentSecrets;
 pub use sentinels::{find_sentinels, is_sentinel};
 pub use settings_link::SettingsLink;
+pub use stale_connections::stale_leader_connections;
 pub use subscription::{Pushed, Subscription};
 pub use transport::{Pipeline, Transport, call, with_timeout};

@@ -24,6 +24,7 @@ const MANY_CLIENTS: u64 = 5_000;
 
 /// A connection for orders. It has the name of its leader, so that a later leader can find and close it: otherwise a
 /// delayed order could take effect after the later leader has sent its own.
+#[derive(Debug)]
 pub struct OrderLink<T: Transport = Target> {
     transport: T,
     name: LeaderName,
@@ -50,7 +51,12 @@ impl<T: Transport> OrderLink<T> {
         name: LeaderName,
         limit: Duration,
     ) -> Result<Self, OrderError> {
-        with_timeout(transport, limit, Self::introduce(link, Origin::Borrowed, transport, &name)).await
+        with_timeout(
+            transport,
+            limit,
+            Self::introduce(link, Origin::Borrowed, transport, &name),
+        )
+        .await
     }
 
     async fn establish(transport: &T, name: &LeaderName) -> Result<Self, OrderError> {

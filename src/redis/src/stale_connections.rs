@@ -18,7 +18,7 @@ use crate::{Answer, LeaderName};
 ///
 /// If the connection that has requested the list `has_name`, it is the newest one with the name `own`, because ids
 /// grow.
-pub(super) fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool) -> Vec<u64> {
+pub fn stale_leader_connections(list: &Answer, own: &LeaderName, has_name: bool) -> Vec<u64> {
     let Answer::Bulk(text) = list else { return Vec::new() };
     // Until the first order, the nodes of others are not disturbed.
     let leaves_others = !own.cluster.side.acts && !Others::in_list(text, &own.cluster).is_empty();

@@ -1,6 +1,6 @@
 //! Where the history of a stray or former primary leaves that of its group: what it has written from there on, it has alone.
 
-use cfgserver_model::{Address, Fork, Group, InstanceInfo, Relation, Revision, Switch, Timelines, Timestamp};
+use cfgserver_model::{Address, Fork, Group, InstanceInfo, Position, Relation, Revision, Switch, Timelines, Timestamp};
 
 use crate::planner::data::estimate::LONG_AGO_MS;
 use crate::planner::data::missing_keys::is_only_pings;
@@ -87,6 +87,28 @@ pub fn own_writes(
         }),
         switch: left.map(|switch| switch.revision),
     }
+}
+
+/// Where the current primary's history really ends, given that an instance forked from the group's at `fork`.
+///
+/// A primary that has restarted since may have come back with less, so that the instance alone has writes from before the
+/// fork too. `None` if the primary has lost its ancestry in the restart, and nothing shows how much it lacks.
+pub fn effective_fork(group: &Group, fork: &Fork, primary: Option<&InstanceInfo>) -> Option<Fork> {
+    // INFO from before the promotion is behind the fork only because it is old.
+    let recorded = group.primary_lineage().map(|lineage| &lineage.replid);
+    let is_current = |end: &Position| Some(&end.replid) == recorded && end.replid != fork.replid;
+    let Some((primary, end)) = primary.zip(primary.and_then(InstanceInfo::position).filter(is_current)) else {
+        return Some(fork.clone());
+    };
+    let missing = match Timelines::of(group, [primary]).compare(&fork.position(), &end) {
+        Relation::Related { own, .. } => own,
+        // It has a parent, so it was promoted by a later switch, whose own loss is accounted for separately.
+        Relation::Unknown => primary.fork_position().map(|_| 0)?,
+    };
+    Some(Fork {
+        first: fork.first - missing,
+        ..fork.clone()
+    })
 }
 
 /// The writes that a replica may have received from a former primary, while the present one lacks them.
@@ -192,6 +214,32 @@ mod tests {
             (at(101), Some(5)),
             "not on record"
         );
+    }
+
+    #[test]
+    fn a_primary_that_restarted_with_less_moves_the_fork_back_or_hides_it() {
+        let fork = Fork {
+            replid: "first".into(),
+            first: 101,
+        };
+        let first = |mut seen: InstanceInfo| {
+            let mut group = group();
+            seen.primary_offset = 500;
+            group.members.get_mut(&group.primary).unwrap().lineage = seen.lineage.clone();
+            effective_fork(&group, &fork, Some(&seen)).map(|fork| fork.first)
+        };
+        assert_eq!(first(primary("second", Some("first"), 101)), Some(101));
+        assert_eq!(
+            first(primary("third", Some("second"), 400)),
+            Some(101),
+            "a second switch"
+        );
+        assert_eq!(
+            first(primary("restarted", Some("first"), 61)),
+            Some(61),
+            "an older snapshot"
+        );
+        assert_eq!(first(primary("restarted", None, 0)), None, "an append-only file");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cfgserver_failover::detection::{data_requests_in, number_in};
-use cfgserver_failover::planner::{Surplus, own_writes, surplus_of_replica};
+use cfgserver_failover::planner::{Surplus, effective_fork, own_writes, surplus_of_replica};
 use cfgserver_model::resp::request;
 use cfgserver_model::text::count;
 use cfgserver_model::{
@@ -83,9 +83,13 @@ impl Leaving<'_> {
         };
         let writes = if held.is_ok() { Writes::Held } else { Writes::GoOn };
         let facts = connection.facts();
-        let (loss, saved) = match (&own.from, held) {
+        let effective = own.from.as_ref().ok();
+        let effective = effective.and_then(|fork| effective_fork(self.group, fork, primary.as_deref()));
+        let is_exact = effective.is_some();
+        let (loss, saved) = match (&effective.map_or(own.from.clone(), Ok), held) {
             (Ok(fork), Ok(())) => match self.read(fork).await {
-                (Ok(loss), saved) => (loss, saved),
+                (Ok(loss), saved) if is_exact => (loss, saved),
+                (Ok(loss), saved) => (as_lower_bound(loss), saved),
                 (Err(why), _) => {
                     // Requests are counted from the start of the process, not from the fork.
                     let changed = match facts.aof {
@@ -246,6 +250,20 @@ pub(super) async fn let_go_on(connection: &mut dyn OrderConnection, process: &Ru
         // The pause ends by itself.
         let unpause = [request(["CLIENT", "UNPAUSE"])];
         _ = connection.send(&unpause, &|_| true, REQUEST_LIMIT).await;
+    }
+}
+
+/// The loss if the primary may also lack writes from before the fork.
+fn as_lower_bound(loss: Loss) -> Loss {
+    match loss {
+        Loss::Counted(LossCount { writes: 0, .. }) => {
+            unknown("the primary has restarted since, and may have less", None)
+        }
+        Loss::Counted(count) => Loss::Counted(LossCount {
+            at_least: true,
+            ..count
+        }),
+        Loss::Unknown { .. } => loss,
     }
 }
 

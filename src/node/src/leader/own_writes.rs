@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cfgserver_leader::conversations::Leaver;
 use cfgserver_model::{LossCount, NodeId, SavedWrites};
-use cfgserver_redis::{OwnWritesError, Target, read_own_writes};
+use cfgserver_redis::{OwnWritesError, ResyncError, Target, read_own_writes};
 
 use crate::LostWritesFolder;
 
@@ -63,9 +63,10 @@ pub(super) async fn read(
 }
 
 fn reason(error: &OwnWritesError) -> String {
-    let text = error.to_string();
-    if text.starts_with("NOPERM") {
-        return "its user may not use PSYNC".to_owned();
+    match error {
+        OwnWritesError::Resync(ResyncError::Refused(reply)) if reply.starts_with("NOPERM") => {
+            "its user may not use PSYNC".to_owned()
+        }
+        _ => error.to_string(),
     }
-    text
 }

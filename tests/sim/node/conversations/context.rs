@@ -10,7 +10,9 @@ use std::time::Duration;
 use cfgserver_leader::conversations::{FormerClients, LeaderContext, LinkError, OrderLinks, Request};
 use cfgserver_leader::messages::{WriteError, WriteReply};
 use cfgserver_leader::rollout::KnownSettings;
-use cfgserver_model::{Address, By, Fork, GroupId, HostName, Instant, LossCount, NodeId, Sighting, Sightings, Term, Times};
+use cfgserver_model::{
+    Address, By, Fork, GroupId, HostName, Instant, LossCount, NodeId, Sighting, Sightings, Term, Times,
+};
 use cfgserver_redis_cluster::KnownClusters;
 use cfgserver_state::keepers::Keepers;
 use cfgserver_state::proxies::Registry;

@@ -142,9 +142,8 @@ struct Connection {
 
 impl Connection {
     /// Writes the queued requests, and waits for all their replies.
-    async fn flush(&mut self) -> Result<(), LinkError> {
+    async fn flush(&mut self, order: Option<Given>) -> Result<(), LinkError> {
         let (requests, filters): (_, Vec<_>) = std::mem::take(&mut self.queued).into_iter().unzip();
-        let order = self.next_order.lock().unwrap().take();
         let (wishes, socket, is_order) = (&self.open.wishes, self.open.socket, order.is_some());
         let write = |answer| Wish::Write {
             socket,
@@ -182,8 +181,9 @@ impl Pipeline for Connection {
     }
 
     async fn next_reply(&mut self) -> Result<Reply, LinkError> {
+        let order = self.next_order.lock().unwrap().take();
         if self.failed.is_none() && !self.queued.is_empty() {
-            self.failed = self.flush().await.err();
+            self.failed = self.flush(order).await.err();
         }
         match &self.failed {
             Some(error) => Err(error.clone()),

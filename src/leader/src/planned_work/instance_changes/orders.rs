@@ -86,7 +86,10 @@ mod tests {
             run_id: RunId::new("new"),
             from: ADDRESSES[0],
         };
-        let order = |role| copy.to_order(&facts("new", role), StaleReads::Served).map(|order| order.to_string());
+        let order = |role| {
+            copy.to_order(&facts("new", role), StaleReads::Served)
+                .map(|order| order.to_string())
+        };
         let follow = format!("follow {}", ADDRESSES[0]);
         assert_eq!(order(Role::Primary), Some(format!("{follow}, disconnect clients")));
         assert_eq!(order(Role::Replica), Some(follow));
